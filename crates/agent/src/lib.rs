@@ -16,14 +16,13 @@
 //! | `going_back` | the plan and the steps of every revert |
 //! | `services` | service managers; owed reloads and rejected content |
 //! | `records` | the ledger of copied files, leftovers, triggered commands that have not succeeded |
-//! | `accounts` | the account database, keys, the settings of sshd, and whether a key can log in |
+//! | `accounts` | the account database, the settings of sshd, and whether a key can log in |
 //! | `method_call` | the files of calls of methods, and the side that is called |
 //! | `changes` | operations on files, applied or planned; the undo log and its journals |
 //! | `quiet_command` | running a validator, a health check or the service manager |
 //! | `reporting` | messages, outcomes, `--json`, `--diff`, the redaction of secrets |
 //! | `options` | the command line, [`RunOptions`] |
 //! | `sources` | connections to servers, [`Sources`] |
-//! | `rules` | what the values in a rule mean: promises, modes, owners, paths |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -43,7 +42,7 @@ pub mod records;
 mod releases;
 pub mod reporting;
 pub mod revisions;
-pub mod rules;
+
 mod run;
 mod schedule;
 mod services;
@@ -52,8 +51,10 @@ pub mod sources;
 use dsau_policy::Program;
 use revisions::trial::Fetch;
 
+pub use dsau_rules as rules;
+
 pub use action::{Action, Promises, Work};
-pub use actions::{ACTIONS, account_error, editfiles};
+pub use actions::{ACTIONS, editfiles};
 pub use options::RunOptions;
 pub use phases::{Ending, Setup, exit_status};
 pub use records::listed::{dismiss_leftovers, read_leftovers};
@@ -62,9 +63,7 @@ pub use reporting::event::Event;
 pub use reporting::level::{Level, Levels, RuleSwitches};
 pub use reporting::outcome::{Counts, Outcome, PromiseOutcome};
 pub use reporting::report::Sink;
-pub use rules::file_rules::FileRules;
-pub use rules::mode::ModeChange;
-pub use rules::path_text::absolute_paths;
+
 pub use rules::promise::{BadAttr, BytesPath, Job, boolean};
 pub use run::{Query, Run};
 pub use schedule::no_effect::names as without_effect;

@@ -9,13 +9,13 @@ use crate::golden_files::golden_file;
 use crate::problem::possible_error;
 use crate::tree::{GOLDEN, OTHERS_WRITE, Tree};
 use crate::{Former, Purpose, Site};
-use dsau_agent::BytesPath;
 use dsau_base::text::DiagnosticKind;
 use dsau_base::{template, text};
 use dsau_policy::data::{Audit, Changes, TEMPLATE_SUFFIX, ValueFile};
 use dsau_policy::footprint::path_in_site;
 use dsau_policy::role_paths::description_of_role;
 use dsau_policy::{self as policy, ClassExpr, Finding, Membership, Program, Rule, Section, Severity, SiteNames};
+use dsau_rules::BytesPath;
 use dsau_transfer::fsx::Kind;
 
 impl Site {

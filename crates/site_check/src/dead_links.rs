@@ -10,11 +10,11 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::host::{Host, Source};
 use crate::output::Templates;
 use crate::tree::{ENCRYPTED, Tree};
-use dsau_agent::BytesPath;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::download::served_path;
 use dsau_policy::footprint::path_in_site;
 use dsau_policy::{GoldenFile, Section};
+use dsau_rules::BytesPath;
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// The directories at the top of every Linux system.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 
 use crate::host::{Host, Prepared};
-use dsau_agent::{BytesPath, absolute_paths};
 use dsau_policy::{Body, Context, Finding, Membership, Rule, Section};
+use dsau_rules::{BytesPath, absolute_paths};
 
 /// Words of commands that create the paths among their arguments.
 const CREATING: [&str; 4] = ["mkdir", "tar", "unzip", "clone"];

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use bstr::{BStr, ByteSlice};
 
-use dsau_agent::BytesPath;
 use dsau_policy::{self as policy, Finding, GoldenFile, Program, SiteNames};
+use dsau_rules::BytesPath;
 use dsau_transfer::fsx::{Entry, Kind, Select, scan};
 
 /// What is probably wrong in the tree `dir` (`master_files`), with the policy that copies it. `hosts` are the names of the managed

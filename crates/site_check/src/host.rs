@@ -23,7 +23,6 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::Site;
 use crate::policy::{Loaded, PolicyKey, UNKNOWN};
 use crate::tree::ClassNames;
-use dsau_agent::ModeChange;
 use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
@@ -32,6 +31,7 @@ use dsau_policy::role_paths::RolePath;
 use dsau_policy::{
     ClassExpr, Context, HostClasses, Membership, Outline, PolicyError, Pos, Program, Rule, SiteNames, canonify,
 };
+use dsau_rules::ModeChange;
 
 pub(super) use sources::{Copied, Source};
 pub(super) use templates::Renderings;

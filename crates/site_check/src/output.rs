@@ -11,11 +11,11 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::Site;
 use crate::host::{Assumed, Host, Prepared, Source};
 use crate::tree::{ENCRYPTED, OTHERS_READ, OTHERS_SEARCH, Tree};
-use dsau_agent::{BytesPath, FileRules};
 use dsau_policy::Membership;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::download::served_path;
 use dsau_policy::footprint::selection;
+use dsau_rules::{BytesPath, FileRules};
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// By their paths on the host.

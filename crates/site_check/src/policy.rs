@@ -10,13 +10,13 @@ use std::rc::Rc;
 use bstr::{BStr, BString};
 
 use crate::Site;
-use dsau_agent::BytesPath;
 use dsau_policy::facts::{self, HostFacts};
 use dsau_policy::role_paths::{ROLE_RULES, ROLES, policy_file_in_site};
 use dsau_policy::{
     CommandOutput, Context, FileFacts, FileKind, Options, Phase, PolicyError, Program, SiteNames, World, load,
     relative_import, survey,
 };
+use dsau_rules::BytesPath;
 
 /// The placeholder for what only a host knows, such as the output of a command or the content of a file. A rule that contains the
 /// placeholder is not checked any further.

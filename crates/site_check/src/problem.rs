@@ -3,6 +3,7 @@
 use dsau_policy::{Finding, PolicyError, Severity};
 
 /// A finding, and the hosts that it concerns. Without hosts, it concerns the site as a whole.
+#[derive(Debug)]
 pub struct SiteFinding {
     pub finding: Finding,
     pub hosts: Vec<String>,

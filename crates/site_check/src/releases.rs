@@ -6,9 +6,9 @@ use bstr::ByteSlice;
 
 use crate::host::{Host, Prepared};
 use crate::output::Templates;
-use dsau_agent::BytesPath;
 use dsau_policy::download::served_path;
 use dsau_policy::{Finding, Membership, Rule, Section};
+use dsau_rules::BytesPath;
 
 impl Host<'_> {
     pub(super) fn release_findings(&self) -> Vec<Finding> {

@@ -6,10 +6,10 @@ use crate::Site;
 use crate::host::own_classes;
 use crate::problem::site_error;
 use crate::tree::{ENCRYPTED, Tree};
-use dsau_agent::BytesPath;
 use dsau_base::text::is_typo;
 use dsau_policy::role_paths::{ROLE_DESCRIPTION, ROLE_RULES, ROLES, RolePart, RolePath, rules_of_role};
 use dsau_policy::{Finding, Outline, SiteNames, canonify};
+use dsau_rules::BytesPath;
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// The one warning about a role that stays a warning: taking a role from its last host is no mistake.

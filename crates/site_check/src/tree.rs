@@ -14,7 +14,6 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::allow::{Allowance, allowances};
 use crate::encrypted;
-use dsau_agent::BytesPath;
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};
 use dsau_base::template::{self, Cause, GoldenTemplate, TemplateError};
 use dsau_base::text::{did_you_mean, error_text, is_typo, read_to_limit};
@@ -25,6 +24,7 @@ use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_description::RoleDescription;
 use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
 use dsau_policy::{Finding, PolicyError, PolicyFiles, Pos, canonify, has_private_key};
+use dsau_rules::BytesPath;
 use dsau_transfer::fsx::{Entry, Kind, Select, WORK_FILES, scan};
 
 /// The directory of the golden files.

@@ -13,8 +13,8 @@ use crate::host::{Host, Source};
 use crate::output::{Installed, Templates};
 use crate::purpose::Former;
 use crate::tree::{ENCRYPTED, OTHERS_READ, OTHERS_SEARCH, Tree};
-use dsau_agent::{BytesPath, FileRules};
 use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Section, Severity, has_private_key};
+use dsau_rules::{BytesPath, FileRules};
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// The names of these checks.

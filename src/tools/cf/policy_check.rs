@@ -1,4 +1,4 @@
-//! Checks the policy of a master before it is pushed; otherwise every client would report the same errors.
+//! Prints what the check of a site has found, and asks what only an evaluation of its policy on this machine can tell.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,21 +10,15 @@ use super::policy_reader::{PolicyReader, policy_host};
 use super::{lock_out, site};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_master::Master;
 use dsau_master::calls::Lacks;
 use dsau_master::groups::Groups;
-use dsau_master::{Master, staging};
-use dsau_policy::{self as policy, About, Severity};
-use dsau_site_check::{Purpose, Site};
+use dsau_master::push::{SiteError, check_site};
+use dsau_policy::{self as policy, About};
+use dsau_site_check::{Purpose, SiteFinding};
 
 /// A push prints at most this many findings. The rest is only counted.
 const MAX_FINDINGS: usize = 20;
-
-/// A site without errors.
-pub struct Checked {
-    pub site: Site,
-    /// Warnings were printed.
-    pub has_findings: bool,
-}
 
 /// Whether this machine has a tree that it serves as a master.
 pub fn is_master(paths: &Paths) -> bool {
@@ -37,62 +31,54 @@ fn edited_tree(paths: &Paths) -> PathBuf {
     inputs.parent().map_or(inputs.clone(), PathBuf::from)
 }
 
-/// Prints the findings about a site, and fails if the site has an error for one of these hosts or would lock this master out. `source` is
-/// the directory of the site and its name in messages; by default the working tree is checked. Does nothing except on a master.
-pub fn check(
-    paths: &Paths,
-    source: Option<(&Path, &str)>,
-    hosts: &[&str],
-    purpose: Purpose<'_>,
-    has_json: bool,
-) -> Result<Option<Checked>, Fail> {
+/// Checks the working tree for these hosts without a push, and prints the findings. Does nothing except on a master.
+pub fn check(paths: &Paths, hosts: &[&str], has_json: bool) -> Result<(), Fail> {
     if !is_master(paths) {
-        return Ok(None);
+        return Ok(());
     }
 
-    let tree = source.map_or_else(|| edited_tree(paths), |(dir, _)| dir.into());
-    let inputs = tree.join("inputs");
-    let name = source.map_or(tree.as_path(), |(_, name)| Path::new(name));
     // A site that refuses likely mistakes is checked for all its hosts. With only some, a file for another host would seem unused.
-    let hosts = match purpose {
-        Purpose::Check if Groups::read(&inputs).site_rules().refuses_likely_mistakes => site::listed_hosts(&tree)?,
-        _ => hosts.iter().map(ToString::to_string).collect(),
+    let tree = edited_tree(paths);
+    let hosts = if Groups::read(&tree.join("inputs")).site_rules().refuses_likely_mistakes {
+        site::listed_hosts(&tree)?
+    } else {
+        hosts.iter().map(ToString::to_string).collect()
     };
-    let site = site::read(&tree, hosts)?;
-    if let Some((place, what)) = site.needs_staging()
-        && Master::find(paths).is_ok_and(|master| !staging::is_enabled(&master))
-    {
-        return Err(Fail::new(Exit::Policy, format!("{place}: {what} need staging"))
-            .hint("'csync_wizard --enable staging' enables it"));
-    }
+    let (_, findings) = check_site(Master::find(paths).ok().as_ref(), &tree, hosts, Purpose::Check).map_err(failed)?;
+    print_findings(&findings, &tree, has_json)?;
+    site::conclude(&findings, &tree, Exit::Policy)?;
+    check_access(paths, &tree, &tree)
+}
 
-    let mut problems = site.findings(purpose);
-    problems.retain(|problem| problem.finding.severity != Severity::Note);
-    site::print(&problems[..problems.len().min(MAX_FINDINGS)]);
-    if problems.len() > MAX_FINDINGS {
-        let more = problems.len() - MAX_FINDINGS;
+pub fn failed(error: SiteError) -> Fail {
+    match &error {
+        SiteError::Read(_, cause) => Fail::new(Exit::Failed, &error).because(cause),
+        SiteError::NeedsStaging { .. } => {
+            Fail::new(Exit::Policy, error).hint("'csync_wizard --enable staging' enables it")
+        }
+    }
+}
+
+/// Prints the first findings about the site with this name, and with `has_json` all of them as data.
+pub fn print_findings(findings: &[SiteFinding], name: &Path, has_json: bool) -> Result<(), Fail> {
+    site::print(&findings[..findings.len().min(MAX_FINDINGS)]);
+    if findings.len() > MAX_FINDINGS {
+        let more = findings.len() - MAX_FINDINGS;
         stderr_line(&format!(
             "and {more} more: 'cfrun --check {}' shows them all",
             name.display()
         ));
     }
-
-    if has_json && !problems.is_empty() {
-        // Each object of a push names the host that it comes from.
-        let master = policy::facts::HostFacts::detect().full;
-        site::print_json(problems.iter().map(site::json).map(|mut object| {
-            object["host"] = master.as_str().into();
-            object
-        }))?;
+    if !has_json || findings.is_empty() {
+        return Ok(());
     }
 
-    site::conclude(&problems, name, Exit::Policy)?;
-    // `check_access` evaluates the policy on this machine, which runs the commands in its function calls. So it must come after the
-    // findings, which include the check of the names of those commands.
-    check_access(paths, &tree, name)?;
-
-    let has_findings = !problems.is_empty();
-    Ok(Some(Checked { site, has_findings }))
+    // Each object of a push names the host that it comes from.
+    let master = policy::facts::HostFacts::detect().full;
+    site::print_json(findings.iter().map(site::json).map(|mut object| {
+        object["host"] = master.as_str().into();
+        object
+    }))
 }
 
 /// Fails if this machine cannot read the policy of the site in `tree`, or would be locked out by it.

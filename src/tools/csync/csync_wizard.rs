@@ -19,7 +19,7 @@ use dsau_base::sys::Paths;
 use dsau_fanout::ssh::MultiplexOptions;
 use dsau_setup::dialog::{Dialog, ReplayDialog, TextDialog};
 use dsau_setup::remote::{Progress, SshRemote};
-use dsau_site_check::Purpose;
+
 use dsau_transfer::route::Route;
 use dsau_wizard::{
     Action, Answers, CurrentConfig, Package, STRICT, SystemClusterHost, SystemNameService, Wizard, WizardError,
@@ -232,8 +232,8 @@ fn run_command(
         (None, None) if options.check => {
             // The check of the clients is followed by that of the policy.
             let done = wizard.check(options.json).map_err(failed)?;
-            return match policy_check::check(paths, None, &[], Purpose::Check, false) {
-                Ok(_) => Ok(done),
+            return match policy_check::check(paths, &[], false) {
+                Ok(()) => Ok(done),
                 Err(fail) => {
                     fail.report(TOOL.name);
                     Ok(Exit::Failed)

@@ -356,7 +356,7 @@ pub(super) fn check_path(named: &Path, database: &Database, account: &Account, s
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::accounts::key::tests::sample;
+    use crate::accounts::sample_key as sample;
 
     #[track_caller]
     fn assert_cause(checked: Checked, cause: &str, case: &str) {

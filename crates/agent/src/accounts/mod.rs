@@ -3,7 +3,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `database` | looking up accounts and groups |
-//! | `key`, `keygen`, `key_labels` | one line of a key file; the SELinux labels of such files |
+//! | `key_labels` | the SELinux labels of key files |
 //! | `sshd`, `sshd_config` | the settings of sshd for an account |
 //! | `sshd_daemon`, `sshd_reload` | whether the running sshd has read them |
 //! | `key_sources` | the places where sshd finds keys |
@@ -14,10 +14,10 @@ mod applied;
 pub mod database;
 mod diagnosis;
 mod error;
-pub mod key;
+
 pub mod key_labels;
 pub mod key_sources;
-mod keygen;
+
 mod login;
 pub mod sshd;
 mod sshd_config;
@@ -27,6 +27,7 @@ pub mod sshd_reload;
 use dsau_base::sys::Paths;
 use dsau_transfer::state::Store;
 
+pub use crate::rules::{key, keygen};
 pub use applied::{Accounts, Applied, Inputs};
 pub use diagnosis::{Access, Expected, diagnose};
 pub use error::UserError;
@@ -39,4 +40,11 @@ pub struct Host<'a> {
     pub is_dry: bool,
     /// The beginning of the run.
     pub now: &'a jiff::Zoned,
+}
+
+/// A key whose bytes are all `fill`.
+#[cfg(test)]
+pub fn sample_key(fill: u8) -> String {
+    let data = [b"\0\0\0\x0bssh-ed25519\0\0\0\x20".as_slice(), &[fill; 32]].concat();
+    format!("ssh-ed25519 {}", dsau_base::digest::base64(&data, true))
 }

@@ -43,7 +43,6 @@ mod tidy;
 mod users;
 
 use crate::action::{Action, ActionTable};
-pub use users::account_error;
 
 /// Every action, by its word in the action sequence.
 pub static ACTIONS: &[&Action] = &[

@@ -6,21 +6,22 @@ use std::path::Path;
 use bstr::BString;
 
 use super::passed_check::CheckInput;
-use super::{ClosedByRules, Kind, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
+use super::site::Checked;
+use super::{Kind, Operator, Pace, Prepared, PushError, Replaced, Request, Source};
 use crate::Master;
 use crate::history::{Retention, TreeState, path_of};
 use crate::staging::{Staging, StagingError};
 use dsau_policy::role_paths::ROLES;
 
 impl Prepared<'_> {
-    /// Returns the stored tree of the source, and [`Operator::closed_by_rules`]. If it is refused, the new contents are removed.
+    /// Returns the stored tree of the source, and how it has passed. If it is refused, the new contents are removed.
     pub(super) fn freeze_checked(
         &self,
         staging: &Staging<'_>,
         source: &mut Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
-    ) -> Result<(TreeState, Option<ClosedByRules>), PushError> {
+    ) -> Result<(TreeState, Checked), PushError> {
         let log = self.master.push_log().map_err(|error| source.failure(error))?;
         let mark = log.contents.mark();
         let stored = source.store(&log).map_err(|error| source.failure(error))?;
@@ -41,57 +42,59 @@ impl Prepared<'_> {
         drop(log);
 
         let passed = input.as_ref().and_then(|input| input.passed(self.master, &newest));
-        let is_accepted = match passed {
-            Some(_) => operator.check_access(source.dir(), &source.name()),
+        let has_passed_before = passed.is_some();
+        let checked = match passed {
+            Some(closed) => request
+                .check_access(source, operator)
+                .map(|()| Checked::Earlier(source.dir().into(), closed)),
             None => {
                 let replaced = Replaced::by_staged_push(staging, source, &frozen, request);
-                operator.check_policy(
-                    source.dir(),
-                    &source.name(),
+                request.check(
+                    self.master,
+                    source,
                     replaced.as_ref(),
                     &harmless_files(&frozen, self.master),
+                    operator,
                 )
             }
         };
-
-        let discard = || {
+        let discard = |_: &PushError| {
             if let Ok(log) = self.master.push_log() {
                 log.contents.remove_since(mark);
             }
         };
-        if !is_accepted {
-            discard();
-            return Err(PushError::Policy);
-        }
+        let checked = checked.inspect_err(discard)?;
 
         // The working tree is checked in place, where somebody may be editing it. So what the check has read must still equal the frozen
         // tree: the policy, the roles if there are any, and the values unless the full check was skipped.
         let is_edited = |dir: &str| is_in_place && differs_on_disk(&frozen, source.dir(), dir);
         if is_edited("inputs")
             || (!frozen.roles().is_empty() && is_edited(ROLES))
-            || (passed.is_none() && is_edited("values"))
+            || (!has_passed_before && is_edited("values"))
         {
             return Err(PushError::PolicyChanged);
         }
 
-        super::fetch::downloads(staging, std::slice::from_ref(&frozen), request, operator)
-            .inspect_err(|_| discard())?;
-        if request.pace == Pace::Preview {
-            return Ok((frozen, None));
-        }
+        super::fetch::downloads(staging, std::slice::from_ref(&frozen), request, operator).inspect_err(discard)?;
 
         // Remember the check for the next push, if it has passed before, or has now found nothing in a tree that nobody has edited.
-        let has_passed_before = passed.is_some();
-        let closed = passed.or_else(|| operator.closed_by_rules());
         let whole_tree = "";
-        if let Some(input) = input
-            && let Some(closed) = &closed
-            && (has_passed_before || (operator.is_check_conclusive() && !is_edited(whole_tree)))
+        let is_conclusive = matches!(
+            checked,
+            Checked::Now {
+                is_conclusive: true,
+                ..
+            }
+        );
+        if request.pace != Pace::Preview
+            && let Some(input) = input
+            && (has_passed_before || (is_conclusive && !is_edited(whole_tree)))
+            && let Some(closed) = checked.closed_by_rules()
         {
             // Without this record, the next push only takes longer.
             let _ = input.remember(self.master, closed);
         }
-        Ok((frozen, closed))
+        Ok((frozen, checked))
     }
 }
 

@@ -1,8 +1,10 @@
 //! One push from its source to the history: freeze, check, plan, call, record. The caller holds the [`PushLock`].
 //!
 //! A checkout or a stored revision is first copied to a snapshot, and the later steps read only that. The same is done with the working
-//! tree if a push with staging has to wait for the lock. The caller checks the policy through the trait `Operator`, which also answers
-//! questions and prints.
+//! tree if a push with staging has to wait for the lock. Nothing here prints or asks: the caller does that, as the [`Operator`].
+//!
+//! [`Prepared::new`] takes the steps before the first call, in this order: `check` freezes the tree, `site` checks it, `fetch` gets its
+//! downloads, `old_agents` and the review may refuse it, and `staged` records it and makes the plan. [`Prepared::call`] then calls the hosts.
 //!
 //! With staging, the result is a plan: the stack of revisions that each host has after the push or rollback. A plain push commits the plan
 //! at once, and a rollout commits it batch by batch. A preview offers it only to the dry runs of the agents, whose main phase sees what
@@ -15,13 +17,13 @@
 //! | `upload` | a checkout on another machine |
 //! | `deployed` | whether that tree is older than what hosts have got from checkouts |
 //! | `staged` | preparing a push with staging |
-//! | `check`, `passed_check` | freezing and checking its tree; when the last check still holds |
+//! | `check`, `site`, `passed_check` | freezing its tree; checking it; when the last check still holds |
 //! | `fetch` | fetching its downloads |
 //! | `arrivals` | when each release of a download was pushed |
 //! | `replaced` | what the hosts have now, for that check |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
-//! | `old_agents` | the hosts that are too old for their roles, or for `drain=` |
+//! | `old_agents` | the table of what old agents and nodes lack |
 //! | `draining` | the hosts that a push without batches is likely to drain |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
@@ -35,13 +37,14 @@ mod old_agents;
 mod passed_check;
 mod replaced;
 mod rollback;
+mod site;
 mod source;
 mod source_error;
 mod staged;
 mod standbys;
 mod upload;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
@@ -58,8 +61,11 @@ use dsau_base::sys::memory::release_free_heap;
 use dsau_download::Progress;
 use dsau_policy::download::Download;
 use dsau_policy::{PolicyError, SiteRules};
+use dsau_site_check::SiteFinding;
 use dsau_transfer::fsx::Revision;
-pub use replaced::Replaced;
+pub use old_agents::Lack;
+use replaced::Replaced;
+pub use site::{SiteError, check_site};
 pub use source::{Origin, Source};
 pub use source_error::SourceError;
 pub use upload::{Offer, Uploader};
@@ -94,6 +100,8 @@ pub struct Request<'a> {
     pub pace: Pace,
     /// Some client is not among the hosts.
     pub is_partial: bool,
+    /// The site must pass its check.
+    pub is_checked: bool,
     /// See [`Push::defines`].
     pub defines: &'a [String],
 }
@@ -154,6 +162,8 @@ pub struct Move<'a> {
 
 /// What the administrator should know.
 pub enum Notice<'a> {
+    /// The errors and warnings about the site with this name.
+    Findings(&'a str, &'a [SiteFinding]),
     Review(&'a Review),
     /// A dry run, or a push with a part of a stopped change, goes on despite this.
     Doubt(&'a Doubt),
@@ -211,23 +221,12 @@ pub enum Notice<'a> {
     Pushing(u64, &'a str),
 }
 
-/// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule.
-pub type ClosedByRules = BTreeMap<BString, bool>;
-
 /// The administrator, as a push sees them.
 pub trait Operator {
-    /// Whether the policy in `dir`, which messages call `name`, may be pushed. `replaced` is `None` for a rollback to
-    /// an earlier push. `harmless` are files of the site in whose contents no check of golden files can find anything.
-    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>, harmless: &[BString]) -> bool;
-    /// For a site that has passed before: only the part of that check which depends on this machine, such as whether it could still
-    /// reach its clients.
-    fn check_access(&mut self, dir: &Path, name: &str) -> bool;
-    /// Whether [`Operator::check_policy`] has found nothing at all, and without comparing the contents of golden files.
-    fn is_check_conclusive(&self) -> bool;
-    /// Those of these golden files that a rule keeps from being readable by every user.
-    fn stay_private(&mut self, paths: &[BString]) -> Vec<BString>;
-    /// `None` if the site was not checked.
-    fn closed_by_rules(&mut self) -> Option<ClosedByRules>;
+    /// Whether this machine can read the policy in `dir`, which messages call `name`, and could still reach its clients with it. That
+    /// takes an evaluation as the agent makes it.
+    fn keeps_access(&mut self, dir: &Path, name: &str) -> bool;
+
     /// The nodes of the cluster of this machine.
     fn cluster_nodes(&self) -> Vec<String>;
     /// Whether the push may go on despite the doubt.
@@ -237,31 +236,18 @@ pub trait Operator {
 
 #[derive(Debug, thiserror::Error)]
 pub enum PushError {
-    /// [`Operator::check_policy`] knows why.
+    #[error(transparent)]
+    Site(#[from] SiteError),
+    /// The name of the site, and all that its check has found.
+    #[error("the site in {0} has errors")]
+    Findings(String, Vec<SiteFinding>),
+    /// [`Operator::keeps_access`] knows why.
     #[error("the policy cannot be pushed")]
-    Policy,
+    Access,
     #[error("the policy changed while it was being checked")]
     PolicyChanged,
-    #[error("these hosts would get a role, but their dsau is too old for roles")]
-    OldAgents(Vec<String>),
-    #[error("these nodes can become the master, but their dsau is too old for downloads and roles")]
-    OldNodes(Vec<String>),
-    #[error("these hosts would get a role with role.toml, but their dsau is too old for that")]
-    AgentsIgnoreDescriptions(Vec<String>),
-    #[error("these nodes can become the master, but their dsau is too old for roles with role.toml")]
-    NodesIgnoreDescriptions(Vec<String>),
-    #[error(
-        "these nodes can become the master, but their dsau is too old for built releases, and for downloads with exclude, initial or decompress"
-    )]
-    NodesRejectDownloads(Vec<String>),
-    #[error(
-        "these hosts would read a rule in releases: or get a download with initial, but their dsau is too old for that"
-    )]
-    AgentsIgnoreReleases(Vec<String>),
-    #[error("these hosts would get a file with derived values, but their dsau is too old for that")]
-    AgentsIgnoreFormulas(Vec<String>),
-    #[error("these hosts would read a rule with drain=, but their dsau is too old for it")]
-    CannotDrain(Vec<String>),
+    #[error("{}", .0.message)]
+    TooOld(&'static Lack, Vec<String>),
     #[error(transparent)]
     Refused(Doubt),
     #[error(transparent)]

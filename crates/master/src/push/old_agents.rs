@@ -1,78 +1,203 @@
-//! Stops a push that would give a role or `drain=` to an *old* agent, which supports neither, or a role with `role.toml` to an agent that
-//! ignores that file. The same goes for built releases, initial members and derived values.
+//! What the dsau of an old host or cluster node lacks, and the check that stops a push which needs it there.
 //!
-//! The master recognizes an old agent by its last report, so one that has never reported passes this check. `cfservd` still refuses such an
-//! agent if its host has a role, and an agent that cannot parse `drain=` keeps its last policy.
+//! The master recognizes an old version by its last report, so a host that has never reported passes. `cfservd` still refuses an agent
+//! without roles if its host has one, and an agent that cannot parse `drain=` keeps its last policy.
 
-use bstr::BStr;
+use std::collections::BTreeSet;
+
+use bstr::{BStr, BString, ByteSlice};
 
 use super::{Operator, PushError, Request};
-use crate::fleet::NewestReports;
+use crate::downloads;
+use crate::fleet::{NewestReports, RunReport};
 use crate::history::{TreeState, class_of};
+use crate::registry::Registry;
 use crate::registry::access::Site;
 use crate::staging::{Staging, StagingError};
-use crate::{Master, downloads};
 use dsau_base::text::normalized_host_name;
 use dsau_policy::facts::{RELEASES_CLASS, ROLES_CLASS};
 use dsau_policy::role_paths::{RolePart, RolePath, description_of_role};
-use dsau_policy::{Membership, Section};
+use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section};
 
-fn newest_reports(master: &Master) -> Result<NewestReports, StagingError> {
-    NewestReports::read(master).map_err(|source| StagingError::Read {
-        path: master.records().into(),
-        source,
-    })
+/// Something that older versions lack.
+#[derive(Debug)]
+pub struct Lack {
+    /// The refusal, which the names of the hosts follow.
+    pub message: &'static str,
+    /// What helps besides an upgrade.
+    pub remedy: &'static str,
+    /// Whether the agent that has sent this report has it.
+    is_known: fn(&RunReport) -> bool,
+    /// Whether the pushed tree uses it at all.
+    is_used: fn(&Uses<'_>) -> bool,
+    /// Whether this host of the push needs it. `None` if the nodes of the master's cluster need it, since each can become the master.
+    is_needed: Option<fn(&Uses<'_>, &Site<'_>, KnownHost<'_>) -> bool>,
 }
 
-/// An old agent would take a derived value for a table, and a rule would use the key of that table as its text.
-fn check_derived_values(staging: &Staging<'_>, frozen: &TreeState, request: &Request<'_>) -> Result<(), PushError> {
-    let master = staging.master();
-    let contents = master.contents();
-    let is_of_values = |key: &&String| {
-        let is_defaults = |path: RolePath<'_>| path.part == RolePart::Defaults;
-        key.ends_with(".toml")
-            && (key.starts_with("values/") || frozen.role_path(key.as_bytes()).is_some_and(is_defaults))
-    };
-    let files: Vec<&String> = frozen
-        .objects
-        .keys()
-        .filter(is_of_values)
-        .filter(|key| frozen.derived_values_in(key, &contents).is_some())
-        .collect();
-    if files.is_empty() {
-        return Ok(());
+const REPORT: &str = "and have them report with 'cfrun --no-freeze'";
+
+/// The first row that applies refuses the push.
+const LACKS: &[Lack] = &[
+    // An old agent would take a derived value for a table, and a rule would use the key of that table as its text.
+    Lack {
+        message: "these hosts would get a file with derived values, but their dsau is too old for that",
+        remedy: REPORT,
+        is_known: |report| report.knows_derived_values,
+        is_used: |uses| !uses.with_formulas.is_empty(),
+        is_needed: Some(|uses, site, host| uses.is_any_served(&uses.with_formulas, site, host)),
+    },
+    // As the master, an old node would serve all roles to all hosts, and no download.
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for downloads and roles",
+        remedy: REPORT,
+        is_known: |report| report.knows_roles,
+        is_used: |uses| !uses.outline.roles().is_empty() || uses.has_downloads,
+        is_needed: None,
+    },
+    Lack {
+        message: "these hosts would get a role, but their dsau is too old for roles",
+        remedy: REPORT,
+        is_known: |report| report.knows_roles,
+        is_used: |uses| !uses.outline.roles().is_empty(),
+        is_needed: Some(|_, site, host| site.role_of_old_agent(host).is_some()),
+    },
+    Lack {
+        message: "these hosts would read a rule with drain=, but their dsau is too old for it",
+        remedy: "or move the rule to a file that they do not import",
+        is_known: |report| report.knows_roles,
+        is_used: |uses| uses.outline.has_attribute("drain"),
+        is_needed: Some(|uses, site, host| {
+            uses.reads(ROLES_CLASS, site, host, |classes| {
+                uses.outline.reads_attribute("drain", classes)
+            })
+        }),
+    },
+    // As the master, an old node would neither check the values nor keep these roles from old agents.
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for roles with role.toml",
+        remedy: REPORT,
+        is_known: |report| report.knows_role_descriptions,
+        is_used: |uses| uses.described_roles.iter().any(|role| uses.outline.uses_role(role)),
+        is_needed: None,
+    },
+    Lack {
+        message: "these hosts would get a role with role.toml, but their dsau is too old for that",
+        remedy: REPORT,
+        is_known: |report| report.knows_role_descriptions,
+        is_used: |uses| !uses.described_roles.is_empty(),
+        is_needed: Some(|uses, site, host| {
+            site.access(host)
+                .roles(uses.outline)
+                .any(|role| uses.described_roles.contains(role))
+        }),
+    },
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for built releases, and for downloads with exclude, \
+                  initial or decompress",
+        remedy: REPORT,
+        is_known: |report| report.knows_releases,
+        is_used: |uses| uses.outline.has_section(Section::Releases) || uses.has_newer_keys,
+        is_needed: None,
+    },
+    // An old agent would install a built release in the running tree, and would overwrite the initial members.
+    Lack {
+        message: "these hosts would read a rule in releases: or get a download with initial, but their dsau is too old for that",
+        remedy: REPORT,
+        is_known: |report| report.knows_releases,
+        is_used: |uses| uses.outline.has_section(Section::Releases) || !uses.with_initial.is_empty(),
+        is_needed: Some(|uses, site, host| {
+            uses.is_any_served(&uses.with_initial, site, host)
+                || uses.reads(RELEASES_CLASS, site, host, |classes| {
+                    uses.outline.reads_section(Section::Releases, classes)
+                })
+        }),
+    },
+];
+
+/// Versions 0.2 and 0.3 do not know the values of a site. That refuses no push, but such an agent skips the rules that use them.
+pub(super) fn knows_values(report: &RunReport) -> bool {
+    !report.version.starts_with("0.2.") && !report.version.starts_with("0.3.")
+}
+
+/// What the pushed tree uses.
+struct Uses<'a> {
+    outline: &'a Outline,
+    registry: &'a Registry,
+    /// The files with derived values.
+    with_formulas: Vec<BString>,
+    /// The downloads with `initial`.
+    with_initial: Vec<BString>,
+    /// The roles that have a `role.toml`.
+    described_roles: BTreeSet<&'a String>,
+    has_downloads: bool,
+    /// A download has a key that version 0.6 rejects.
+    has_newer_keys: bool,
+}
+
+impl<'a> Uses<'a> {
+    fn of(staging: &'a Staging<'_>, frozen: &TreeState, outline: &'a Outline) -> Uses<'a> {
+        let contents = staging.master().contents();
+        let is_of_values = |key: &&String| {
+            let is_defaults = |path: RolePath<'_>| path.part == RolePart::Defaults;
+            key.ends_with(".toml")
+                && (key.starts_with("values/") || frozen.role_path(key.as_bytes()).is_some_and(is_defaults))
+        };
+        let downloads = downloads::of_tree(staging.master(), frozen, outline);
+
+        Uses {
+            outline,
+            registry: &staging.targets().registry,
+            with_formulas: frozen
+                .objects
+                .keys()
+                .filter(is_of_values)
+                .filter(|key| frozen.derived_values_in(key, &contents).is_some())
+                .map(|key| key.as_str().into())
+                .collect(),
+            described_roles: outline
+                .roles()
+                .iter()
+                .filter(|role| frozen.objects.contains_key(&description_of_role(role)))
+                .collect(),
+            has_downloads: !downloads.is_empty(),
+            has_newer_keys: downloads
+                .values()
+                .flatten()
+                .any(|pinned| pinned.download.has_newer_keys()),
+            with_initial: downloads
+                .into_iter()
+                .filter(|(_, pinned)| pinned.as_ref().is_ok_and(|pinned| !pinned.download.initial.is_empty()))
+                .map(|(path, _)| path)
+                .collect(),
+        }
     }
 
-    let reports = newest_reports(master)?;
-    let outline = staging.outline(frozen);
-    let groups = outline.groups();
-    let registry = &staging.targets().registry;
-    let site = Site::new(&outline, &groups, registry);
-    let is_old = |host: &str| {
-        reports
-            .of(host)
-            .is_some_and(|report| !report.version.is_empty() && !report.knows_derived_values)
-    };
-    let gets_file = |host: &str| {
-        let name = normalized_host_name(host);
-        let host = registry.known_host(&name);
+    fn is_any_served(&self, paths: &[BString], site: &Site<'_>, host: KnownHost<'_>) -> bool {
         let access = site.access(host);
-        files.iter().any(|key| {
-            // A path in a role has no class, and decides by itself.
-            let path = BStr::new(key);
-            access.is_served(class_of(path).unwrap_or(path), host, &outline, registry)
-        })
-    };
-    let hosts: Vec<_> = request
-        .hosts
-        .iter()
-        .filter(|host| is_old(host) && gets_file(host))
-        .map(ToString::to_string)
-        .collect();
-    if !hosts.is_empty() {
-        return Err(PushError::AgentsIgnoreFormulas(hosts));
+        // A path in a role has no class, and decides by itself.
+        paths
+            .iter()
+            .map(|path| path.as_bstr())
+            .any(|path| access.is_served(class_of(path).unwrap_or(path), host, self.outline, self.registry))
     }
-    Ok(())
+
+    /// Whether an old host reads a part of the policy. It lacks the class that stands for the `feature`.
+    fn reads(
+        &self,
+        feature: &str,
+        site: &Site<'_>,
+        host: KnownHost<'_>,
+        is_read: impl Fn(&HostClasses<'_>) -> bool,
+    ) -> bool {
+        let decide_class = |class: &BStr| {
+            if class == feature {
+                Some(Membership::No)
+            } else {
+                site.address_class(class)
+            }
+        };
+        is_read(&self.outline.classes_with(host, &decide_class))
+    }
 }
 
 pub(super) fn check(
@@ -83,153 +208,49 @@ pub(super) fn check(
 ) -> Result<(), PushError> {
     let master = staging.master();
     let outline = staging.outline(frozen);
-    check_derived_values(staging, frozen, request)?;
-    let downloads = downloads::of_tree(master, frozen, &outline);
-    let needs_new_master = !outline.roles().is_empty() || !downloads.is_empty();
-    if !needs_new_master && !outline.has_attribute("drain") {
+    let uses = Uses::of(staging, frozen, &outline);
+    let used = Vec::from_iter(LACKS.iter().filter(|lack| (lack.is_used)(&uses)));
+    if used.is_empty() {
         return Ok(());
     }
 
-    let reports = newest_reports(master)?;
-    let is_old = |host: &str| {
-        reports
-            .of(host)
-            .is_some_and(|report| !report.version.is_empty() && !report.knows_roles)
-    };
-
-    // In a cluster, any node can become the master. A node with an old dsau would then serve all roles to all hosts, and no download.
-    if master.is_package() && needs_new_master {
-        let nodes: Vec<_> = operator
-            .cluster_nodes()
-            .into_iter()
-            .filter(|node| is_old(node))
-            .collect();
-        if !nodes.is_empty() {
-            return Err(PushError::OldNodes(nodes));
-        }
-    }
-
-    let groups = outline.groups();
-    let registry = &staging.targets().registry;
-    let site = Site::new(&outline, &groups, registry);
-    let gets_role = |host: &str| {
-        site.role_of_old_agent(registry.known_host(&normalized_host_name(host)))
-            .is_some()
-    };
-    let reads_drain = |host: &str| {
-        let name = normalized_host_name(host);
-        // An old agent lacks the class that stands for the support of roles.
-        let decide_class = |class: &BStr| {
-            if class == ROLES_CLASS {
-                Some(Membership::No)
-            } else {
-                site.address_class(class)
-            }
-        };
-        outline.reads_attribute(
-            "drain",
-            &outline.classes_with(registry.known_host(&name), &decide_class),
+    let reports = NewestReports::read(master).map_err(|source| StagingError::Read {
+        path: master.records().into(),
+        source,
+    })?;
+    let versions = |hosts: Vec<String>| {
+        let known = hosts.into_iter().filter_map(|host| Some((reports.of(&host)?, host)));
+        Vec::from_iter(
+            known.filter(|(report, _)| !report.version.is_empty() && used.iter().any(|lack| !(lack.is_known)(report))),
         )
     };
+    let old_hosts = versions(request.hosts.iter().map(ToString::to_string).collect());
+    let old_nodes = versions(if master.is_package() {
+        operator.cluster_nodes()
+    } else {
+        Vec::new()
+    });
 
-    let (with_roles, mut others): (Vec<_>, Vec<_>) = request
-        .hosts
-        .iter()
-        .filter(|host| is_old(host))
-        .map(ToString::to_string)
-        .partition(|host| gets_role(host));
-    if !with_roles.is_empty() {
-        return Err(PushError::OldAgents(with_roles));
-    }
-    others.retain(|host| reads_drain(host));
-    if !others.is_empty() {
-        return Err(PushError::CannotDrain(others));
-    }
-
-    let is_described = |role: &String| frozen.objects.contains_key(&description_of_role(role));
-    let ignores_descriptions = |host: &str| {
-        reports
-            .of(host)
-            .is_some_and(|report| !report.version.is_empty() && !report.knows_role_descriptions)
-    };
-    // As the master, such a node would neither check the values nor keep these roles from old agents.
-    if master.is_package()
-        && outline
-            .roles()
-            .iter()
-            .any(|role| outline.uses_role(role) && is_described(role))
-    {
-        let mut nodes = operator.cluster_nodes();
-        nodes.retain(|node| ignores_descriptions(node));
-        if !nodes.is_empty() {
-            return Err(PushError::NodesIgnoreDescriptions(nodes));
-        }
-    }
-
-    let gets_described_role = |host: &str| {
-        let name = normalized_host_name(host);
-        site.access(registry.known_host(&name))
-            .roles(&outline)
-            .any(is_described)
-    };
-    let hosts: Vec<_> = request
-        .hosts
-        .iter()
-        .filter(|host| ignores_descriptions(host) && gets_described_role(host))
-        .map(ToString::to_string)
-        .collect();
-    if !hosts.is_empty() {
-        return Err(PushError::AgentsIgnoreDescriptions(hosts));
-    }
-
-    let ignores_releases = |host: &str| {
-        reports
-            .of(host)
-            .is_some_and(|report| !report.version.is_empty() && !report.knows_releases)
-    };
-    let has_releases = outline.has_section(Section::Releases);
-    if master.is_package()
-        && (has_releases
-            || downloads
-                .values()
-                .flatten()
-                .any(|pinned| pinned.download.has_newer_keys()))
-    {
-        let mut nodes = operator.cluster_nodes();
-        nodes.retain(|node| ignores_releases(node));
-        if !nodes.is_empty() {
-            return Err(PushError::NodesRejectDownloads(nodes));
-        }
-    }
-
-    // An old agent would install a built release in the running tree, and would overwrite the initial members.
-    let with_initial: Vec<_> = downloads
-        .iter()
-        .filter(|(_, pinned)| pinned.as_ref().is_ok_and(|pinned| !pinned.download.initial.is_empty()))
-        .map(|(path, _)| class_of(path.as_ref()).unwrap_or(path.as_ref()))
-        .collect();
-    let needs_releases = |host: &str| {
-        let name = normalized_host_name(host);
-        let host = registry.known_host(&name);
-        let decide_class = |class: &BStr| {
-            if class == RELEASES_CLASS {
-                Some(Membership::No)
-            } else {
-                site.address_class(class)
-            }
+    let groups = outline.groups();
+    let site = Site::new(&outline, &groups, uses.registry);
+    for lack in used {
+        let needs = |host: &str| {
+            lack.is_needed
+                .is_none_or(|is_needed| is_needed(&uses, &site, uses.registry.known_host(&normalized_host_name(host))))
         };
-        let is_served = |directory: &&BStr| site.access(host).is_served(directory, host, &outline, registry);
-        with_initial.iter().any(is_served)
-            || (has_releases && outline.reads_section(Section::Releases, &outline.classes_with(host, &decide_class)))
-    };
-    let hosts: Vec<_> = request
-        .hosts
-        .iter()
-        .filter(|host| ignores_releases(host) && needs_releases(host))
-        .map(ToString::to_string)
-        .collect();
-    if !hosts.is_empty() {
-        return Err(PushError::AgentsIgnoreReleases(hosts));
+        let candidates = if lack.is_needed.is_some() {
+            &old_hosts
+        } else {
+            &old_nodes
+        };
+        let hosts: Vec<_> = candidates
+            .iter()
+            .filter(|(report, host)| !(lack.is_known)(report) && needs(host))
+            .map(|(_, host)| host.clone())
+            .collect();
+        if !hosts.is_empty() {
+            return Err(PushError::TooOld(lack, hosts));
+        }
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClosedByRules;
+use super::site::ClosedByRules;
 use crate::Master;
 use crate::history::{MEMBERS, ObjectKind, TreeState, path_of, stamp_of};
 use dsau_base::sys::threads::{FILES_PER_PART, map_parts};

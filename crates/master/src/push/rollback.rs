@@ -162,8 +162,8 @@ impl Prepared<'_> {
             (false, false) => Source::described(self.master, restores).map_err(PushError::History)?,
         };
         let frozen = if rollback.is_new {
-            let (frozen, closed) = self.freeze(staging, &mut source, request, operator)?;
-            self.review(staging, &frozen, closed, request, operator)?;
+            let (frozen, checked) = self.freeze(staging, &mut source, request, operator)?;
+            self.review(staging, &frozen, checked, request, operator)?;
             frozen
         } else if is_restored {
             staging.freeze()?

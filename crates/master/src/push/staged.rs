@@ -1,9 +1,8 @@
 //! A push with staging: the tree of its source becomes the revision of its hosts.
 
 use super::deployed::Deployed;
-use super::{
-    ClosedByRules, Doubt, Kind, Notice, Operator, Origin, Pace, Prepared, PushError, Request, Source, SourceError,
-};
+use super::site::Checked;
+use super::{Doubt, Kind, Notice, Operator, Origin, Pace, Prepared, PushError, Request, Source, SourceError};
 use crate::history::{HostMove, MEMBERS, Push, TreeState};
 use crate::rollout::Migrations;
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
@@ -112,7 +111,7 @@ impl Prepared<'_> {
             operator.tell(Notice::Ignored(&ignored));
         }
 
-        let (frozen, closed) = self.freeze(staging, source, request, operator)?;
+        let (frozen, checked) = self.freeze(staging, source, request, operator)?;
         self.rules = staging.outline(&frozen).site_rules();
         let mut uncommitted = source.uncommitted();
         if !uncommitted.is_empty() {
@@ -124,7 +123,7 @@ impl Prepared<'_> {
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
         super::old_agents::check(staging, &frozen, request, operator)?;
-        self.review(staging, &frozen, closed, request, operator)?;
+        self.review(staging, &frozen, checked, request, operator)?;
         request.check_stopped(staging, &frozen, self.rules, operator)?;
         if let Some((revision, hosts)) = staging.spread_rollback(&frozen, request.hosts)?
             && !self.rules.rollback_spares_others
@@ -199,17 +198,17 @@ impl Prepared<'_> {
         Ok(())
     }
 
-    /// Stores the tree of the source, and checks it. Also returns [`Operator::closed_by_rules`].
+    /// Stores the tree of the source, and checks it.
     pub(super) fn freeze(
         &self,
         staging: &mut Staging<'_>,
         source: &mut Source,
         request: &Request<'_>,
         operator: &mut dyn Operator,
-    ) -> Result<(TreeState, Option<ClosedByRules>), PushError> {
-        let (mut frozen, closed) = self.freeze_checked(staging, source, request, operator)?;
+    ) -> Result<(TreeState, Checked), PushError> {
+        let (mut frozen, checked) = self.freeze_checked(staging, source, request, operator)?;
         staging.complete(&mut frozen, matches!(source.origin(), Origin::Revision(_)))?;
-        Ok((frozen, closed))
+        Ok((frozen, checked))
     }
 
     /// Settles the doubts about what a frozen tree takes from the hosts, or shows to them.
@@ -217,7 +216,7 @@ impl Prepared<'_> {
         &self,
         staging: &Staging<'_>,
         frozen: &TreeState,
-        closed: Option<ClosedByRules>,
+        checked: Checked,
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
@@ -226,7 +225,7 @@ impl Prepared<'_> {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }
 
-        let opened = review.opened(|paths| operator.stay_private(paths));
+        let opened = review.opened(|paths| checked.stay_private(self.master, request, paths));
         operator.tell(Notice::Review(&review));
         if !opened.is_empty() {
             request.settle(Doubt::Readable(opened), operator)?;
@@ -251,7 +250,8 @@ impl Prepared<'_> {
         }
 
         if request.pace != Pace::Preview {
-            PrivateFiles::remember(self.master, frozen, &review, closed).map_err(StagingError::from)?;
+            PrivateFiles::remember(self.master, frozen, &review, checked.closed_by_rules().cloned())
+                .map_err(StagingError::from)?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 //!
 //! | file | owns |
 //! |---|---|
+//! | `queue` | the hosts that wait, and the choice of the next batch |
 //! | `canaries` | which hosts may be in one batch, and what stays untested |
 //! | `drain_limit` | how many hosts of a service may be drained together, also in a rollback |
 //! | `migrations` | the host that runs a migration first, and alone |
@@ -19,6 +20,7 @@ mod canaries;
 mod drain_limit;
 mod migrations;
 mod proof;
+mod queue;
 mod stop;
 mod witnesses;
 
@@ -30,13 +32,14 @@ use crate::calls::{CallResult, FailureKind, Progress, Run};
 use crate::fleet::{MAX_NOTES, NewestReports};
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
-use canaries::{Canaries, batch_size};
+use canaries::Canaries;
 pub(crate) use drain_limit::DrainLimit;
 use dsau_base::hosts::BatchSizes;
 use dsau_base::sys::memory::release_free_heap;
 use dsau_policy::SiteRules;
 pub(crate) use migrations::{Migrations, may_have_migrated};
 use proof::Proofs;
+use queue::{Batch, Queue};
 pub use stop::Stopped;
 
 /// What happens during a push. Hosts are indices into [`Run::hosts`].
@@ -123,27 +126,17 @@ impl Rollout<'_> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         let mut drains = DrainLimit::new(staging, self.plan, self.run);
-        // `rest` has the clients that wait for their batch. The master goes last and alone, and is taken out of `master` for that.
-        let (mut rest, mut master) = self.probe(&mut drains, observe)?;
-        let sizes = &self.batches.sizes;
-        let clients = rest.len();
+        let (clients, master) = self.probe(&mut drains, observe)?;
+        let mut queue = Queue::new(self.batches, clients, master);
+        self.spare_last(staging, &queue.last_in_service(&drains), &drains)?;
+
         let all = Vec::from_iter(0..self.run.hosts.len());
-
-        // Stop before the first batch if some host is the last of its service whatever the others do.
-        let last: Vec<_> = rest
-            .iter()
-            .chain(&master)
-            .copied()
-            .filter(|host| drains.stays_last(*host))
-            .collect();
-        self.spare_last(staging, &last, &drains)?;
-
         let site = staging.master().clone();
         // The most hosts of a batch that may get a change before some host has proved it.
         let limit = if self.rules.single_canary {
             1
         } else {
-            sizes.size(0, clients)
+            queue.first_size()
         };
         let mut canaries = Canaries::new(Changes::new(&site, self.plan, MAX_NOTES), self.names(&all), limit);
         let mut migrations = Migrations::new(staging, self.plan, &self.names(&all));
@@ -155,33 +148,21 @@ impl Rollout<'_> {
         // Standbys, the cluster nodes that do not run a package, go last, because they cannot try a change of its unit.
         let keeps_order = self.batches.keeps_order;
         if !keeps_order {
-            rest.sort_by_key(|host| standbys.contains(host));
+            queue.waiting.sort_by_key(|host| standbys.contains(host));
         }
 
         // The hosts of all batches so far. They go back if a batch fails.
         let mut touched = Vec::new();
         let mut index = 0;
-        while !rest.is_empty() || master.is_some() {
-            // Choose the batch. The total is an estimate: the batches that the sizes need, or more if the drain limit needs more.
-            let total_by_sizes = index + sizes.count(index, rest.len(), clients) + usize::from(master.is_some());
-            let mut batch = if rest.is_empty() {
-                Vec::from_iter(master.take())
-            } else {
-                if !keeps_order {
-                    drains.sort(&mut rest);
-                }
-                let later = rest.split_off(migrations.admitted(&rest));
-                let size = batch_size(sizes, index, clients, touched.len());
-                let batch = canaries.next_batch(&mut rest, size, &drains, keeps_order);
-                rest.extend(later);
-                batch
-            };
-            let total_by_drains = index + 1 + drains.batch_count(&rest) + usize::from(master.is_some());
-
+        while let Some(Batch {
+            hosts: mut batch,
+            total,
+        }) = queue.next(index, touched.len(), &drains, &mut canaries, &migrations)
+        {
             // Run the batch with the revision on trial.
             self.spare_last(staging, &batch, &drains)?;
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
-            observe(Event::Batch(index + 1, total_by_sizes.max(total_by_drains), &batch));
+            observe(Event::Batch(index + 1, total, &batch));
             if !self.spares_last {
                 drains.warn_of_last(self.run, &batch);
             }
@@ -207,23 +188,11 @@ impl Rollout<'_> {
                 continue;
             }
 
-            // After the wait, check the hosts so far again.
             let batch = &batch;
             touched.extend(batch);
             let is_tested = batch.iter().any(|host| proofs.has_tested(*host));
-            let has_effect = batch.iter().any(|host| proofs.has_effect(*host));
-            if bad.is_empty() && has_effect && !self.batches.wait.is_zero() {
-                observe(Event::Pausing(self.batches.wait));
-                std::thread::sleep(self.batches.wait);
-            }
             if bad.is_empty() {
-                // Without a wait, the hosts of this batch have only just been confirmed, and need not be asked again. They are the last
-                // ones in `touched`.
-                let just_confirmed = if self.batches.wait.is_zero() { batch.len() } else { 0 };
-                bad = proofs.check_again(&touched[..touched.len() - just_confirmed], observe);
-                for host in &bad {
-                    drains.set_out(*host);
-                }
+                bad = self.check_again(&mut proofs, &touched, batch, &mut drains, observe);
             }
 
             if !bad.is_empty() {
@@ -234,7 +203,7 @@ impl Rollout<'_> {
             // The batch is good. The first one goes on with other hosts until one of them has tested the revision.
             staging.keep(&self.names(batch))?;
             blocked?;
-            if index == 0 && !is_tested && rest.iter().any(|host| self.moves(*host)) {
+            if index == 0 && !is_tested && queue.waiting.iter().any(|host| self.moves(*host)) {
                 observe(Event::Untested(batch));
             } else {
                 index += 1;
@@ -243,6 +212,30 @@ impl Rollout<'_> {
 
         self.commit(staging, &BTreeSet::from_iter(touched), &mut canaries, observe)?;
         Ok(None)
+    }
+
+    /// After the wait that follows a good `batch`: returns the hosts so far that have failed since. The batch is at the end of `touched`.
+    fn check_again(
+        &self,
+        proofs: &mut Proofs<'_>,
+        touched: &[usize],
+        batch: &[usize],
+        drains: &mut DrainLimit,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Vec<usize> {
+        let wait = self.batches.wait;
+        if !wait.is_zero() && batch.iter().any(|host| proofs.has_effect(*host)) {
+            observe(Event::Pausing(wait));
+            std::thread::sleep(wait);
+        }
+
+        // Without a wait, the hosts of this batch have only just been confirmed, and need not be asked again.
+        let just_confirmed = if wait.is_zero() { batch.len() } else { 0 };
+        let bad = proofs.check_again(&touched[..touched.len() - just_confirmed], observe);
+        for host in &bad {
+            drains.set_out(*host);
+        }
+        bad
     }
 
     /// Gives `proofs` the last report of each host, and returns the hosts that are standbys.

@@ -61,7 +61,7 @@ impl Host<'_> {
             let is_class_directory = rule
                 .attrs
                 .get("classdirs")
-                .is_some_and(|attr| dsau_agent::boolean(&context.expand(attr.value.as_bstr())) == Some(true));
+                .is_some_and(|attr| dsau_rules::boolean(&context.expand(attr.value.as_bstr())) == Some(true));
 
             let pairs = context.iterate_tied(rule.promiser.as_bstr(), rule.destination().unwrap_or_default());
             for (from, destination) in pairs {

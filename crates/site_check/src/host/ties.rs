@@ -10,11 +10,11 @@ use bstr::{BStr, ByteSlice};
 
 use super::{Host, Prepared, Source, Verdict};
 use crate::tree::{ENCRYPTED, Tree};
-use dsau_agent::BytesPath;
 use dsau_policy::data::{Rank, TEMPLATE_SUFFIX};
 use dsau_policy::download::{DOWNLOAD_SUFFIX, served_path};
 use dsau_policy::footprint::selection;
 use dsau_policy::{Finding, Membership, PolicyError};
+use dsau_rules::BytesPath;
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// An object in a class directory.

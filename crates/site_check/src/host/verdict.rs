@@ -158,7 +158,7 @@ impl Host<'_> {
                 Some(error)
             };
         }
-        if let Some(message) = dsau_agent::account_error(rule, &prepared.context) {
+        if let Some(message) = dsau_rules::account::error(rule, &prepared.context) {
             return Some(PolicyError::new(&rule.pos, message));
         }
 

@@ -23,8 +23,7 @@ use super::{
 };
 use crate::tools::cf::{cfrole, policy_check};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_base::hosts::BatchSizes;
-use dsau_base::hosts::{CfrunHost, CfrunHosts};
+use dsau_base::hosts::{BatchSizes, CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
@@ -34,7 +33,6 @@ use dsau_master::push::{Kind, Pace, Prepared, Request, Source};
 use dsau_master::rollout::{Batches, RolloutError};
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
-use dsau_site_check::Purpose;
 
 /// One invocation of cfrun that calls hosts, for a push or a preview.
 pub struct Call<'a> {
@@ -308,7 +306,9 @@ impl<'a> Call<'a> {
                 role::master(&self.paths)?;
                 return Err(Fail::new(Exit::Failed, "cannot lock the master's records"));
             }
-            operator::check_policy(&self.paths, None, options, &names, Purpose::Check)?;
+            if !options.no_check {
+                policy_check::check(&self.paths, &names, options.json).map_err(|fail| fail.hint(operator::NO_CHECK))?;
+            }
             return Ok(None);
         };
 
@@ -328,6 +328,7 @@ impl<'a> Call<'a> {
             is_for_all,
             pace: self.pace,
             is_partial: !is_for_all && (options.file.is_some() || count_clients(hosts) != count_clients(&managed)),
+            is_checked: !options.no_check && policy_check::is_master(&self.paths),
             defines: &self.defines,
         };
         let mut terminal = Terminal::new(&self.paths, options, &request, source);

@@ -1,69 +1,45 @@
 //! The messages and questions of a push, before it calls any host.
 //!
-//! The crate `dsau_master` prepares a push, and turns to an [`Operator`] to check the site, to print a [`Notice`] and to confirm a
+//! The crate `dsau_master` prepares a push, and turns to an [`Operator`] to print a [`Notice`] and to confirm a
 //! [`Doubt`], which is a reason to refuse the push unless the administrator agrees. [`Terminal`] is that operator for cfrun.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BString, ByteSlice};
 
 use super::fetching::{self, Fetching};
 use super::select::warn_of_departure;
 use super::{Options, question};
 use crate::tools::cf::host_list::{folded, folded_strings};
-use crate::tools::cf::policy_check::{self, Checked};
-use crate::tools::cf::site;
+use crate::tools::cf::{policy_check, site};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
-use dsau_master::Master;
 use dsau_master::checkout::{Gap, git_repository};
-use dsau_master::fleet::NewestReports;
-use dsau_master::push::{
-    ClosedByRules, Doubt, Move, Notice, Operator, Origin, Pace, PushError, Replaced, Request, Source, SourceError,
-};
+use dsau_master::push::{Doubt, Move, Notice, Operator, Origin, Pace, PushError, Request, Source, SourceError};
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
-use dsau_site_check::{Former, Purpose, Visitor};
 
 /// Files or warnings that a push prints.
 const MAX_LISTED: usize = 10;
 /// Restored files that a rollback prints.
 const MAX_RESTORED: usize = 20;
 const NOT_PUSHED: &str = "nothing was pushed";
-const NO_CHECK: &str = "nothing was pushed; --no-check pushes anyway";
+pub const NO_CHECK: &str = "nothing was pushed; --no-check pushes anyway";
 
-/// Checks the site, prints notices and asks questions while one push is prepared, and remembers what the checks have found.
+/// Prints notices and asks questions while one push is prepared.
 pub struct Terminal<'a> {
     paths: &'a Paths,
     options: &'a Options,
     request: &'a Request<'a>,
     /// The hosts that a checkout lists, before the master's list replaces them.
     checkout_hosts: Option<Vec<String>>,
-    /// Why the policy cannot be pushed.
+    /// Why this machine would lose its access.
     refusal: Option<Fail>,
-    /// The site, if it has passed its check in this call.
-    checked: Option<Checked>,
-    /// The directory of a site that has passed its check in an earlier call, so that this call has not read its policy.
-    prechecked_dir: Option<PathBuf>,
     /// Shows the progress of the current download.
     fetching: Option<Fetching>,
     /// The push could not be written to the history; see [`report_unrecorded`].
     pub is_unrecorded: bool,
-}
-
-/// Checks the site for these hosts, and returns it. Returns `None` with `--no-check`, and on a machine that is not a master.
-pub fn check_policy(
-    paths: &Paths,
-    source: Option<(&Path, &str)>,
-    options: &Options,
-    hosts: &[&str],
-    purpose: Purpose<'_>,
-) -> Result<Option<Checked>, Fail> {
-    if options.no_check {
-        return Ok(None);
-    }
-    policy_check::check(paths, source, hosts, purpose, options.json).map_err(|fail| fail.hint(NO_CHECK))
 }
 
 /// Prints why a push is not recorded, and returns whether that is a failure. A user who may not write the records gets no
@@ -91,23 +67,11 @@ pub fn failed(error: PushError) -> Fail {
             return Fail::new(Exit::Failed, format!("{error} (for {hosts})"))
                 .hint("nothing was pushed; encrypt it with 'age -R recipients'");
         }
-        PushError::OldAgents(hosts)
-        | PushError::OldNodes(hosts)
-        | PushError::AgentsIgnoreDescriptions(hosts)
-        | PushError::NodesIgnoreDescriptions(hosts)
-        | PushError::AgentsIgnoreReleases(hosts)
-        | PushError::AgentsIgnoreFormulas(hosts)
-        | PushError::NodesRejectDownloads(hosts) => {
-            let hosts = folded_strings(hosts);
-            return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
-                .hint("nothing was pushed; upgrade dsau there, and have them report with 'cfrun --no-freeze'");
-        }
-        PushError::CannotDrain(hosts) => {
-            let hosts = folded_strings(hosts);
-            return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
-                .hint("nothing was pushed; upgrade dsau there, or move the rule to a file that they do not import");
-        }
-        PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
+        PushError::TooOld(lack, hosts) => {
+let hosts = folded_strings(hosts);
+return Fail::new(Exit::Failed, format!("{error}: {hosts}")).hint(format!("{NOT_PUSHED}; upgrade dsau there, {}", lack.remedy));
+}
+PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
         PushError::Source(SourceError::Checkout(refusal)) => {
             return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", refusal.remedy()));
         }
@@ -178,19 +142,29 @@ impl<'a> Terminal<'a> {
             options,
             request,
             refusal: None,
-            checked: None,
-            prechecked_dir: None,
+
             fetching: None,
             is_unrecorded: false,
         }
     }
 
-    /// As [`failed`], but with the reason that the check of the policy has found.
+    /// As [`failed`], with the advice for a site that has not passed its check.
     pub fn failure(&mut self, error: PushError) -> Fail {
-        match (self.refusal.take(), &error) {
-            (Some(refusal), PushError::Policy) => refusal,
-            _ => failed(error),
+        let refusal = match error {
+            PushError::Site(error) => policy_check::failed(error),
+            PushError::Findings(ref name, ref findings) => site::conclude(findings, Path::new(name), Exit::Policy)
+                .err()
+                .unwrap_or_else(|| failed(error)),
+            PushError::Access => self.refusal.take().unwrap_or_else(|| failed(error)),
+            _ => return failed(error),
+        };
+
+        let refusal = refusal.hint(NO_CHECK);
+        if !self.has_other_hosts() {
+            return refusal;
         }
+        refusal.hint("the master's cfrun.hosts counts, and that of the checkout differs: add a host with csync_wizard before a group names it, \
+             and take it out of its groups before --remove")
     }
 
     /// Whether the checkout lists other hosts than the master.
@@ -237,90 +211,9 @@ impl<'a> Terminal<'a> {
 }
 
 impl Operator for Terminal<'_> {
-    fn check_policy(&mut self, dir: &Path, name: &str, replaced: Option<&Replaced<'_>>, harmless: &[BString]) -> bool {
-        // `replaced` describes what the push replaces, and is `None` for a rollback.
-        let visit = |visitor: &mut Visitor<'_>| {
-            if let Some(replaced) = replaced {
-                replaced.visit(visitor);
-            }
-        };
-        let purpose = match replaced {
-            Some(replaced) => Purpose::Push {
-                former: Former {
-                    values: &replaced.values,
-                    removed: &replaced.removed,
-                    visit: &visit,
-                },
-                harmless,
-            },
-            None => Purpose::Rollback,
-        };
-
-        let result = check_policy(
-            self.paths,
-            Some((dir, name)),
-            self.options,
-            self.request.managed,
-            purpose,
-        );
-        (self.checked, self.refusal) = match result {
-            Ok(checked) => (checked, None),
-            Err(fail) if self.has_other_hosts() => {
-                let hint = "the master's cfrun.hosts counts, and that of the checkout differs: add a host with csync_wizard before \
-    a group names it, and take it out of its groups before --remove";
-                (None, Some(fail.hint(hint)))
-            }
-            Err(fail) => (None, Some(fail)),
-        };
+    fn keeps_access(&mut self, dir: &Path, name: &str) -> bool {
+        self.refusal = policy_check::check_access(self.paths, dir, Path::new(name)).err();
         self.refusal.is_none()
-    }
-
-    fn check_access(&mut self, dir: &Path, name: &str) -> bool {
-        if !self.options.no_check {
-            self.prechecked_dir = Some(dir.into());
-            let checked = policy_check::check_access(self.paths, dir, Path::new(name));
-            self.refusal = checked.err().map(|fail| fail.hint(NO_CHECK));
-        }
-        self.refusal.is_none()
-    }
-
-    fn is_check_conclusive(&self) -> bool {
-        let is_conclusive = |checked: &Checked| !checked.has_findings && !checked.site.depends_on_contents();
-        self.checked.as_ref().is_some_and(is_conclusive)
-    }
-
-    /// Returns those of `paths` that not every user on the hosts will be able to read, according to the policy.
-    fn stay_private(&mut self, paths: &[BString]) -> Vec<BString> {
-        let hosts = || self.request.managed.iter().map(ToString::to_string).collect();
-        let read_site = self
-            .prechecked_dir
-            .as_ref()
-            .and_then(|dir| site::read(dir, hosts()).ok());
-        let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
-        let reports = Master::find(self.paths)
-            .ok()
-            .and_then(|master| NewestReports::read(&master).ok());
-        // Versions 0.2 and 0.3 do not know the values of a site. A host without a report counts as new enough.
-        let knows_values = |host: &str| {
-            let version = reports.as_ref().and_then(|reports| Some(reports.of(host)?.version));
-            !version.is_some_and(|version| version.starts_with("0.2.") || version.starts_with("0.3."))
-        };
-
-        // The site was read either by its check or just above.
-        let site = self
-            .checked
-            .as_ref()
-            .map(|checked| &checked.site)
-            .or(read_site.as_ref());
-        site.into_iter()
-            .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values))
-            .filter(|(_, is_readable)| !is_readable)
-            .map(|(path, _)| path)
-            .collect()
-    }
-
-    fn closed_by_rules(&mut self) -> Option<ClosedByRules> {
-        self.checked.as_ref().map(|checked| checked.site.closed_by_rules())
     }
 
     fn cluster_nodes(&self) -> Vec<String> {
@@ -344,6 +237,10 @@ impl Operator for Terminal<'_> {
 
     fn tell(&mut self, notice: Notice<'_>) {
         match notice {
+            // Output that cannot be written fails the command at its end.
+            Notice::Findings(name, findings) => {
+                _ = policy_check::print_findings(findings, Path::new(name), self.options.json)
+            }
             Notice::Review(review) => {
                 let warning = |warning| BString::from(format!("cfrun: warning: {warning}"));
                 print_some("", &review.warnings.iter().map(warning).collect::<Vec<_>>(), MAX_LISTED);

@@ -13,6 +13,7 @@ use crate::BytesPath;
 use crate::accounts::database::{self, Account, Database, LOCKED_DAY, LOCKED_EXPIRY, Login};
 use crate::records::leftovers::{self, Subject};
 use crate::records::remnant::Remnant;
+use crate::rules::account::is_name;
 use dsau_base::sys::child;
 use dsau_base::sys::process::{self, Argv, Command};
 
@@ -293,7 +294,7 @@ impl User<'_, '_> {
             for group in rule::groups(query, job) {
                 match database.group(&group)? {
                     Some(found) => kept.insert(found.name),
-                    None if rule::is_name(&group) => continue,
+                    None if is_name(&group) => continue,
                     // An invalid name is probably an undefined variable, which may stand for any group. So no group is revoked.
                     None => return Ok(()),
                 };
@@ -329,7 +330,7 @@ impl User<'_, '_> {
                     self.shared.directory.remember(self.run, ("group", name))?;
                     continue;
                 }
-                None if !rule::is_name(name) => return Err(UserError::UnknownGroup(name.clone())),
+                None if !is_name(name) => return Err(UserError::UnknownGroup(name.clone())),
                 None => self.shared.directory.confirm_missing(("group", name))?,
             }
 

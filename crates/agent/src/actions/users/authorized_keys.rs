@@ -169,7 +169,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::accounts::key::tests::sample;
+    use crate::accounts::sample_key as sample;
 
     #[test]
     fn a_named_key_survives_a_rule_that_grants_nothing() {

@@ -5,13 +5,14 @@ use super::rule::{self, Attributes, State};
 use super::{User, UserError};
 use crate::accounts::Access;
 use crate::accounts::database::{self, Account, Database};
+use crate::rules::account::is_name;
 
 impl User<'_, '_> {
     /// Makes the account match its rule. Access is taken away first, and a step that fails there does not stop the next. Only then is the
     /// account created or changed, and given its password.
     pub(super) fn converge(&mut self) -> Result<(), UserError> {
         let name = &self.job.object;
-        if !rule::is_name(name) {
+        if !is_name(name) {
             return Err(UserError::Name);
         }
         rule::check_action(&self.run.query, self.job)?;

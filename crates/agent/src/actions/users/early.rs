@@ -6,6 +6,7 @@ use super::rule::{self, Attributes, State};
 use super::{User, UserError};
 use crate::Outcome;
 use crate::accounts::database;
+use crate::rules::account::is_name;
 use crate::rules::owner;
 use crate::run::Part;
 
@@ -39,7 +40,7 @@ impl User<'_, '_> {
         let group_exists = |group: &BString| owner::gid(group.as_bstr()).is_ok();
         let is_complete =
             owner::uid(name.as_bstr()).is_ok() && wanted.group.iter().chain(&wanted.groups).all(group_exists);
-        if is_complete || self.warns || state == Some(State::Absent) || !rule::is_name(name) {
+        if is_complete || self.warns || state == Some(State::Absent) || !is_name(name) {
             return Ok(());
         }
         if !self.check_conflicts(&self.other_rules()) || !self.claim(state) {

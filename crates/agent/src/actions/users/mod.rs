@@ -35,7 +35,6 @@ use std::rc::Rc;
 use bstr::{BString, ByteSlice};
 
 use crate::accounts::database::Database;
-use crate::accounts::key::Key;
 use crate::accounts::sshd::Sshd;
 use crate::accounts::{Applied, Expected, Host, Inputs, UserError};
 use crate::action::Promises;
@@ -44,7 +43,7 @@ use crate::reporting::report::RuleSwitches;
 use crate::services::key_of_name;
 use crate::{Action, Job, Level, Outcome, Query, Run, Work};
 use directory::Directory;
-use dsau_policy::{Context, Rule, Section};
+use dsau_policy::{Rule, Section};
 
 pub use claims::{needs_call, note_call};
 pub use conclusion::{CONCLUSION, is_outdated};
@@ -203,28 +202,6 @@ pub fn has_unnamed_group(query: &Query<'_>, user: &BString, group: &BString) -> 
     };
     let may_be_member = Database::read(query.paths).map_or(true, |database| database.groups_of(user).contains(group));
     may_be_member && !query.rules(Section::Users).into_iter().any(names_group)
-}
-
-/// What is wrong on any machine with the name or the keys that values have given to a rule.
-pub fn account_error(rule: &Rule, context: &Context) -> Option<String> {
-    if rule.origin.is_none() || rule.section != Section::Users {
-        return None;
-    }
-
-    let is_known = |text: &BString| !text.contains_str("$(") && !text.contains_str("${");
-    let names = context.iterate(rule.promiser.as_bstr());
-    if let Some(name) = names.iter().find(|name| is_known(name) && !rule::is_name(name)) {
-        return Some(format!("user {name}: {}", UserError::Name));
-    }
-
-    let why = rule
-        .attrs
-        .all("sshkey")
-        .map(|attr| context.expand(attr.value.as_bstr()))
-        .filter(is_known)
-        .find_map(|line| Key::parse_named(&line).err())?;
-    let place = "sshkey".into();
-    Some(format!("user {}: {}", names.first()?, UserError::Key { place, why }))
 }
 
 /// Records the settings that the running sshd has read, before a rule changes its files.

@@ -32,15 +32,6 @@ impl State {
     }
 }
 
-/// Whether a user or group name is safe for the tools and their files. The tools may be stricter.
-pub(super) fn is_name(name: &[u8]) -> bool {
-    let name = name.strip_suffix(b"$").unwrap_or(name);
-    name.iter()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(byte))
-        && name.first().is_some_and(|first| !b".-@".contains(first))
-        && !name.iter().all(u8::is_ascii_digit)
-}
-
 /// Parses an attribute, if the rule has it. Fails if `parse` returns `None`.
 fn parsed<T>(
     query: &Query<'_>,
@@ -257,20 +248,5 @@ impl Attributes {
                 .extend(["--groups".into(), bstr::join(",", missing).into()]);
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_cannot_be_options_or_paths() {
-        for name in ["deploy", "_apt", "www-data", "j.doe", "host$", "Debian-exim", "3com"] {
-            assert!(is_name(name.as_bytes()), "{name}");
-        }
-        for name in ["", "-r", "..", "a/b", "a:b", "a b", "1000", "$(name)", "a\n", "$"] {
-            assert!(!is_name(name.as_bytes()), "{name}");
-        }
     }
 }

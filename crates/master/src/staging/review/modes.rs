@@ -46,7 +46,7 @@ impl PrivateFiles {
 
     /// Records the private files of a tree that is about to be pushed. Call it after [`Review::opened`].
     ///
-    /// `ruled` is [`crate::push::Operator::closed_by_rules`]: the ruled files, each with `true` if an agent without values would
+    /// `ruled` comes from the check of the site: the ruled files, each with `true` if an agent without values would
     /// leave it readable. It is `None` if the site was not checked.
     pub fn remember(
         master: &Master,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::BytesPath;
-use crate::rules::mode::ModeChange;
+use crate::mode::ModeChange;
 use dsau_policy::{Context, Rule, Section};
 use dsau_transfer::fsx::{any_matches, matches};
 

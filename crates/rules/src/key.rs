@@ -272,11 +272,11 @@ fn is_complete(kind: &[u8], data: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use super::*;
 
     /// A key whose bytes are all `fill`.
-    pub fn sample(fill: u8) -> String {
+    fn sample(fill: u8) -> String {
         let data = [b"\0\0\0\x0bssh-ed25519\0\0\0\x20".as_slice(), &[fill; 32]].concat();
         format!("ssh-ed25519 {}", digest::base64(&data, true))
     }

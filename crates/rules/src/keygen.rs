@@ -11,7 +11,7 @@ const PROGRAM: &str = "/usr/bin/ssh-keygen";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The fingerprint of each key in the file that can be read; for a certificate, that of its key. `None` without an answer.
-pub(super) fn fingerprints(file: &BString) -> Option<Vec<BString>> {
+pub fn fingerprints(file: &BString) -> Option<Vec<BString>> {
     ask(vec![PROGRAM.into(), "-lEsha256".into(), "-f".into(), file.clone()])
 }
 

@@ -38,7 +38,7 @@ impl ModeChange {
 
     /// Parses comma-separated parts, numeric (`644`, `+2000`, `-002`) or symbolic (`u=rwx,og+rx`). The error is the message
     /// of cfengine 2.
-    pub(crate) fn parse(text: &[u8]) -> Result<ModeChange, String> {
+    pub fn parse(text: &[u8]) -> Result<ModeChange, String> {
         let mut change = ModeChange::default();
         for part in text.split(|byte| *byte == b',') {
             change

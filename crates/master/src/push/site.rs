@@ -1,0 +1,148 @@
+//! The check of a site before it is pushed; otherwise every client would report the same errors. `site_check` finds them.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, HashSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bstr::{BStr, BString, ByteSlice};
+
+use super::{Notice, Operator, PushError, Replaced, Request, Source, old_agents};
+use crate::fleet::NewestReports;
+use crate::{Master, staging};
+use dsau_policy::Severity;
+use dsau_site_check::{Former, Purpose, Site, SiteFinding, Visitor};
+
+/// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule.
+pub type ClosedByRules = BTreeMap<BString, bool>;
+
+/// Why a site cannot be checked.
+#[derive(Debug, thiserror::Error)]
+pub enum SiteError {
+    #[error("cannot read {}", .0.display())]
+    Read(PathBuf, #[source] io::Error),
+    #[error("{place}: {what} need staging")]
+    NeedsStaging { place: String, what: &'static str },
+}
+
+/// Reads the site in `dir`, and returns it with its errors and warnings for these hosts.
+pub fn check_site(
+    master: Option<&Master>,
+    dir: &Path,
+    hosts: Vec<String>,
+    purpose: Purpose<'_>,
+) -> Result<(Site, Vec<SiteFinding>), SiteError> {
+    let site = Site::read(dir, hosts).map_err(|error| SiteError::Read(dir.into(), error))?;
+    if let Some((place, what)) = site.needs_staging()
+        && master.is_some_and(|master| !staging::is_enabled(master))
+    {
+        return Err(SiteError::NeedsStaging {
+            place: place.into(),
+            what,
+        });
+    }
+
+    let mut findings = site.findings(purpose);
+    findings.retain(|problem| problem.finding.severity != Severity::Note);
+    Ok((site, findings))
+}
+
+/// How the site of a push has passed.
+pub(super) enum Checked {
+    /// The administrator has waived the check.
+    Waived,
+    /// It has passed now. `is_conclusive` means that nothing at all was found, and without comparing the contents of golden files.
+    Now {
+        site: Box<Site>,
+        is_conclusive: bool,
+        closed: OnceCell<ClosedByRules>,
+    },
+    /// The site in this directory has passed in an earlier push, which has recorded what its rules close.
+    Earlier(PathBuf, ClosedByRules),
+}
+
+impl Request<'_> {
+    fn managed_names(&self) -> Vec<String> {
+        self.managed.iter().map(ToString::to_string).collect()
+    }
+
+    /// Checks the site of the source. `replaced` is `None` for a rollback to an earlier push. `harmless` are files in whose contents no
+    /// check of golden files can find anything.
+    pub(super) fn check(
+        &self,
+        master: &Master,
+        source: &Source,
+        replaced: Option<&Replaced<'_>>,
+        harmless: &[BString],
+        operator: &mut dyn Operator,
+    ) -> Result<Checked, PushError> {
+        if !self.is_checked {
+            return Ok(Checked::Waived);
+        }
+
+        let visit = |visitor: &mut Visitor<'_>| replaced.map_or((), |replaced| replaced.visit(visitor));
+        let purpose = replaced.map_or(Purpose::Rollback, |Replaced { values, removed, .. }| Purpose::Push {
+            former: Former {
+                values,
+                removed,
+                visit: &visit,
+            },
+            harmless,
+        });
+        let (site, findings) = check_site(Some(master), source.dir(), self.managed_names(), purpose)?;
+        operator.tell(Notice::Findings(&source.name(), &findings));
+        if findings
+            .iter()
+            .any(|problem| problem.finding.severity == Severity::Error)
+        {
+            return Err(PushError::Findings(source.name(), findings));
+        }
+
+        // This evaluates the policy, and so runs the commands in its function calls. Their names have been checked above.
+        self.check_access(source, operator)?;
+        Ok(Checked::Now {
+            is_conclusive: findings.is_empty() && !site.depends_on_contents(),
+            site: Box::new(site),
+            closed: OnceCell::new(),
+        })
+    }
+
+    pub(super) fn check_access(&self, source: &Source, operator: &mut dyn Operator) -> Result<(), PushError> {
+        if self.is_checked && !operator.keeps_access(source.dir(), &source.name()) {
+            return Err(PushError::Access);
+        }
+        Ok(())
+    }
+}
+
+impl Checked {
+    pub fn closed_by_rules(&self) -> Option<&ClosedByRules> {
+        match self {
+            Checked::Waived => None,
+            Checked::Now { site, closed, .. } => Some(closed.get_or_init(|| site.closed_by_rules())),
+            Checked::Earlier(_, closed) => Some(closed),
+        }
+    }
+
+    /// Those of these golden files that a rule keeps from being readable by every user.
+    pub fn stay_private(&self, master: &Master, request: &Request<'_>, paths: &[BString]) -> Vec<BString> {
+        let read;
+        let site = match self {
+            Checked::Waived => None,
+            Checked::Now { site, .. } => Some(&**site),
+            Checked::Earlier(dir, _) => {
+                read = Site::read(dir, request.managed_names());
+                read.as_ref().ok()
+            }
+        };
+
+        let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
+        let reports = NewestReports::read(master).unwrap_or_default();
+        let knows_values = |host: &str| reports.of(host).is_none_or(|report| old_agents::knows_values(&report));
+        site.into_iter()
+            .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values))
+            .filter(|(_, is_readable)| !is_readable)
+            .map(|(path, _)| path)
+            .collect()
+    }
+}
