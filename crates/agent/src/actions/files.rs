@@ -13,7 +13,6 @@ use crate::objects::perms::{DesiredPerms, Enforcement, check_object};
 use crate::objects::suspicious::Suspicion;
 use crate::objects::{checksums, filters, selection};
 use crate::releases::directories::follow_links;
-use crate::reporting::event::ChangeKind;
 use crate::reporting::notice::Notice;
 use crate::rules::mode::ModeChange;
 use crate::run::FileChange;
@@ -643,7 +642,7 @@ fn compress(run: &mut Run<'_>, dir: &Dir, path: &Path, check: &mut FileCheck<'_>
         .execute(&command, |_, line| output.push(BString::from(line)))?;
     // There is no outcome in a dry run, which counts as a success.
     let Some(outcome) = outcome.filter(|outcome| !outcome.success()) else {
-        run.effects.changed(shown, ChangeKind::Changed, "compressed");
+        run.effects.changed_irreversibly(shown, "compressed");
         return Ok(());
     };
 

@@ -51,8 +51,8 @@ pub use crate::changes::planned::{NewObject, Node, Planned, PlannedSource};
 use conflicts::Conflicts;
 pub use effects::{Effects, StopReason};
 pub(crate) use effects::{OpenPromise, Part};
+pub use file_changes::ShownDiff;
 pub use file_changes::{FileChange, InstallBatch, InstallReport};
-pub use findings::ShownDiff;
 pub use query::Query;
 
 /// A phase while it runs. Its own methods are those that need both parts; recording an outcome, for example, also sets classes.

@@ -72,7 +72,7 @@ impl Run<'_> {
                 .iter()
                 .filter_map(|leftover| leftover.subject.path()),
         );
-        left_out.extend(ledger.observed.borrow().unwanted.iter().cloned());
+        left_out.extend(ledger.observed.borrow().of_left_classes.iter().cloned());
 
         let copies = ledger.select(|path, entry| {
             !entry.is_dir && repairing_rules.contains(&entry.provider) && !left_out.contains(path) && is_related(path)

@@ -5,8 +5,10 @@ use std::fmt::Display;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Query, Run};
+use super::{Effects, Query, Run};
+use crate::reporting::event::ChangeKind;
 use crate::reporting::outcome::Outcome;
+use crate::reporting::report::Level;
 use crate::rules::promise::Job;
 use dsau_policy::ClassExpr;
 
@@ -47,6 +49,27 @@ impl Query<'_> {
     fn is_certain(&self, class: &ClassExpr) -> bool {
         let (_, is_certain) = self.possible_and_certain(class);
         is_certain
+    }
+}
+
+impl Effects<'_> {
+    /// In a dry run: any file or user may exist from here on.
+    pub fn plan_unknown_effects(&mut self) {
+        self.has_unknown_effects = true;
+    }
+
+    /// As [`super::Run::may_follow`], without counting the promise.
+    pub fn may_follow(&mut self, object: impl Display, change: impl Display) -> bool {
+        if !self.has_unknown_effects {
+            return false;
+        }
+        let was_tentative = std::mem::replace(&mut self.is_tentative, true);
+        self.report.set_tentative(true);
+        self.report.say(Level::Silent, format_args!("{object}: {change}"));
+        self.changed(object, ChangeKind::Changed, change);
+        self.is_tentative = was_tentative;
+        self.report.set_tentative(was_tentative);
+        true
     }
 }
 

@@ -1,9 +1,14 @@
 //! The services of a modular package that have no process of their own: systemd units and health checks.
 //!
-//! Such a service is started by a step of the control script. A watcher then stands for it under the supervisor, and exits when it
-//! has failed. In maintenance mode the watcher only notes the failure, so that the administrator can repair it by hand. The same holds
-//! while cfagent(8) tries a change on a unit of the package.
+//! The supervisor knows only processes. So after a step of the control script has started such a service, a *watcher* runs in its place,
+//! and exits when the service has failed. Two things keep it from exiting:
+//!
+//! * In maintenance mode it only records the failure, so that the administrator can repair it by hand.
+//! * While cfagent(8) tries a change on a unit of the package, it *claims* the units. A failure is then ignored: the agent restores them.
+//!
+//! Each watcher is a new process, so what it has seen is kept in a file, [`Observed`]. The next watcher, the supervisor and cmviewcl read it.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -82,6 +87,8 @@ pub struct WatchedService {
     parts: Vec<Part>,
     state: StateDir,
     paths: Paths,
+    /// The restart counters of systemd at the last check by this process, by unit.
+    restarts: RefCell<BTreeMap<String, u32>>,
 }
 
 impl WatchedService {
@@ -110,6 +117,7 @@ impl WatchedService {
                 parts,
                 state,
                 paths: paths.clone(),
+                restarts: RefCell::default(),
             })
         };
         StateDir::packages(paths)
@@ -149,9 +157,7 @@ impl WatchedService {
         let mut observed = Observed::load(&self.state, &self.name);
         match self.health {
             Some(_) => observed.failure.is_some(),
-            None => self
-                .look(&mut observed, &mut BTreeMap::new())
-                .is_ok_and(|failure| failure.is_some()),
+            None => self.unit_failure(&mut observed).is_ok_and(|failure| failure.is_some()),
         }
     }
 
@@ -164,7 +170,7 @@ impl WatchedService {
             }
         } else {
             units::start(&self.state, &self.name, &self.parts)?;
-            let _ = self.look(&mut observed, &mut BTreeMap::new());
+            let _ = self.unit_failure(&mut observed);
         }
         observed.save(&self.state, &self.name);
         Ok(())
@@ -187,65 +193,36 @@ impl WatchedService {
         Ok(())
     }
 
-    /// Restarts the unit if the previous watcher saw it fail, and returns when the service has failed.
+    /// The watcher. Returns when the service has failed.
     pub fn watch(&self) -> WatchError {
         let mut observed = Observed::load(&self.state, &self.name);
-        let previous_failure = observed.failure.take();
-        // A health check has nothing to restart, and what went down in maintenance mode is left to the administrator.
-        if previous_failure.is_some() && self.health.is_none() && !observed.in_maintenance {
+        // The supervisor starts a new watcher to have a failed unit restarted. What went down in maintenance mode is left to the administrator.
+        if observed.failure.take().is_some() && self.health.is_none() && !observed.in_maintenance {
             let _ = systemctl(&["reset-failed", "--", &self.name]);
-            // If it fails, a later look says why.
+            // If it fails, a later check says why.
             let _ = systemctl(&["restart", "--no-block", "--", &self.name]);
         }
 
-        let mut restarts = BTreeMap::new();
-        let mut warned = None;
+        let mut warning = None;
         let mut last_settled = Instant::now();
         loop {
-            // Maintenance mode is read before the service is checked, as well as after. Otherwise, a service that is found down, and then
-            // repaired just before the mode ends, would count as failed.
-            let was_suspended = observed.in_maintenance && is_in_maintenance(&self.package);
-            let is_claimed = || units::is_claimed(&self.state);
-            let was_claimed = is_claimed();
-            observed.failure = match &self.health {
-                Some(check) => self.await_health(check, || is_claimed() || is_in_maintenance(&self.package)),
-                None => self.look(&mut observed, &mut restarts).unwrap_or_default(),
-            };
-            // While cfagent(8) tries a change, it has "claimed" the units, and restores a unit that fails. So a failure is ignored if
-            // they were claimed before or after the check.
-            if observed.failure.is_some() && (was_claimed || is_claimed()) {
-                observed.failure = None;
-            }
-
-            // In maintenance mode, a failure is only recorded. The record says so until the service is up again, so that the
-            // supervisor does not restart a service that is still down when the mode ends.
-            let is_excused = observed.failure.is_some() && (was_suspended || is_in_maintenance(&self.package));
-            observed.in_maintenance = observed.failure.is_some() && (observed.in_maintenance || is_excused);
-            observed.save(&self.state, &self.name);
-            if let Some(why) = observed.failure.clone()
-                && !is_excused
+            let failure = self.check(&mut observed);
+            if let Some(why) = failure
                 && !is_shutting_down()
             {
-                if warned.is_some() {
+                if warning.is_some() {
                     self.warn(None);
                 }
                 return self.down(why);
             }
 
-            // The watch goes on. Keep the warning in cmviewcl up to date.
             if !observed.is_changing {
                 last_settled = Instant::now();
             }
-            let warning = if self.is_blind(&observed) {
-                Some("has no process to watch")
-            } else if last_settled.elapsed() > SLOW_CHANGE {
-                Some("is not running: it is taking long to start or stop")
-            } else {
-                None
-            };
-            if warning != warned {
-                self.warn(warning.map(|text| format!("the unit {} {text}", self.name)));
-                warned = warning;
+            let new_warning = self.warning(&observed, last_settled.elapsed());
+            if new_warning != warning {
+                self.warn(new_warning.map(|text| format!("the unit {} {text}", self.name)));
+                warning = new_warning;
             }
             std::thread::sleep(if self.health.is_some() {
                 HEALTH_INTERVAL
@@ -255,32 +232,64 @@ impl WatchedService {
         }
     }
 
-    /// Why the unit, or a service behind it, is down. `restarts` has systemd's restart counters from the previous call.
-    fn look(
-        &self,
-        observed: &mut Observed,
-        restarts: &mut BTreeMap<String, u32>,
-    ) -> Result<Option<String>, SystemctlError> {
+    /// Checks the service once, and records the result. Returns why it is down, unless a claim or maintenance mode excuses that.
+    ///
+    /// Both excuses are read before the check as well as after. Otherwise a service that is found down, and repaired just before the
+    /// excuse ends, would count as failed.
+    fn check(&self, observed: &mut Observed) -> Option<String> {
+        let is_claimed = || units::is_claimed(&self.state);
+        let was_claimed = is_claimed();
+        let was_in_maintenance = observed.in_maintenance && is_in_maintenance(&self.package);
+        let mut failure = match &self.health {
+            Some(check) => self.await_health(check, || is_claimed() || is_in_maintenance(&self.package)),
+            None => self.unit_failure(observed).unwrap_or_default(),
+        };
+        if failure.is_some() && (was_claimed || is_claimed()) {
+            failure = None;
+        }
+
+        // `in_maintenance` stays set until the service is up again, so that it is not restarted when the mode ends.
+        let is_excused = failure.is_some() && (was_in_maintenance || is_in_maintenance(&self.package));
+        observed.in_maintenance = failure.is_some() && (observed.in_maintenance || is_excused);
+        observed.failure.clone_from(&failure);
+        observed.save(&self.state, &self.name);
+        if is_excused { None } else { failure }
+    }
+
+    /// What cmviewcl says about a unit that has not failed. It has been starting or stopping for `changing`.
+    fn warning(&self, observed: &Observed, changing: Duration) -> Option<&'static str> {
+        if self.is_unwatchable(observed) {
+            Some("has no process to watch")
+        } else if changing > SLOW_CHANGE {
+            Some("is not running: it is taking long to start or stop")
+        } else {
+            None
+        }
+    }
+
+    /// Why the unit, or a service behind it, is down. Updates what is `observed` about their processes.
+    fn unit_failure(&self, observed: &mut Observed) -> Result<Option<String>, SystemctlError> {
         let unit = Unit::show(&self.name)?;
         let members = unit.members()?;
         let is_busy = |member: &Unit| member.is_running() || member.has_job();
         observed.is_empty = (unit.has_exited() || unit.is_wrapper()) && !members.iter().any(is_busy);
         observed.is_changing = unit.is_changing() || members.iter().any(Unit::is_changing);
+
         for member in std::iter::once(unit.clone()).chain(members) {
             let id = member.id().to_string();
             if member.is_running() {
                 observed.had_process.insert(id.clone());
             }
 
+            // A wrapper need not start all of its members, so a member that never had a process has not failed.
             let had_process = observed.had_process.contains(&id);
             let is_self = id == unit.id();
-            // A wrapper need not start all of its members, so a member that never had a process has not failed.
             let mut failure = if is_self || had_process {
                 member.failure(had_process)
             } else {
                 None
             };
-            let previous_restarts = restarts.insert(id.clone(), member.restarts());
+            let previous_restarts = self.restarts.borrow_mut().insert(id.clone(), member.restarts());
             if previous_restarts.is_some_and(|before| before < member.restarts()) {
                 failure.get_or_insert_with(|| "was restarted by systemd".to_string());
             }
@@ -293,7 +302,7 @@ impl WatchedService {
     }
 
     /// Whether the package would not notice that the application of this unit has died.
-    fn is_blind(&self, observed: &Observed) -> bool {
+    fn is_unwatchable(&self, observed: &Observed) -> bool {
         let is_checked = || settings::package(&self.paths, &self.package).is_some_and(|it| it.has_health_check());
         observed.is_empty && !is_checked()
     }
@@ -315,8 +324,9 @@ impl WatchedService {
         loop {
             // One run may take the time that is left, but at least half of the timeout.
             let limit = check.timeout.saturating_sub(begun.elapsed()).max(check.timeout / 2);
-            // If the check passes, `?` returns `None`.
-            let why = tool::run_within(limit, &["/bin/sh", "-c", &line]).err()?;
+            let Err(why) = tool::run_within(limit, &["/bin/sh", "-c", &line]) else {
+                return None;
+            };
             let why: String = why.to_string().chars().take(MAX_REASON).collect();
             if is_suspended() {
                 begun = Instant::now();

@@ -10,16 +10,17 @@ use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::destination::host_links::HostLinks;
 use super::destination::taken_paths::TakenPaths;
-use super::downloads;
+use super::layers::Layers;
 use super::ledger::dropped;
 use super::ledger::provider::{self, Provider};
+use super::listing::{self, Listing};
 use super::members::initial::Initial;
 use super::members::{left_out, offers, takeover};
 use super::options::CopyOptions;
 use super::source::class_paths::directory;
 use super::source::templates::Rendered;
-use super::tree::{self, Layers, Listing};
 use super::values::has_had_roles;
+use super::{downloads, tree};
 use crate::{BytesPath, Job, Outcome, Query, Run};
 use dsau_policy::data::Rank;
 use dsau_policy::role_paths::{ROLES, RolePart, RolePath};
@@ -62,7 +63,7 @@ pub(super) fn copy(
     rendered.is_needed = &has_turn;
     let mut listings = Vec::new();
     for (_, name) in dirs.iter().rev() {
-        match tree::list(run, job, options, &mut rendered, (&directory(from, name), to)) {
+        match listing::list(run, job, options, &mut rendered, (&directory(from, name), to)) {
             Err(error @ SourceError::Unreachable(_)) => return Err(error),
             listing => listings.push(listing),
         }
@@ -187,7 +188,7 @@ fn ranked_directories(
     };
     // The empty path is `from` itself.
     if source.unread().iter().any(|(path, _)| path.is_empty()) {
-        tree::report_unread(run, job, source.unread(), from);
+        listing::report_unread(run, job, source.unread(), from);
         return Ok(None);
     }
 

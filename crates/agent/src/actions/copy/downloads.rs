@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::tree::Listing;
+use super::listing::Listing;
 use dsau_policy::download::installed_name;
 use dsau_transfer::fsx::{EntryRef, Kind, Manifest, SourceError};
 

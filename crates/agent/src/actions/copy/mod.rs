@@ -24,8 +24,9 @@
 //! | file | owns |
 //! |---|---|
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
-//! | `tree` | one copy from its manifest to its purge |
-//! | `class_dirs` | `classdirs=true`: a directory for each class |
+//! | `tree` | the steps of one copy, from its manifest to its purge |
+//! | `listing`, `followed_links`, `top`, `notes` | its first steps: the manifest; links to follow; opening the destination; telling the run |
+//! | `class_dirs`, `layers` | `classdirs=true`: a directory for each class; what their copies share |
 //! | `downloads` | which members of downloads give way to other classes |
 //! | `members` | the members that are left to `releases:`, installed once, or left out |
 //! | `release_files` | putting members and golden files into a built release |
@@ -50,11 +51,15 @@ mod compare;
 mod context;
 mod destination;
 mod downloads;
+mod followed_links;
 mod held;
 mod host_edits;
 mod install;
+mod layers;
 mod ledger;
+mod listing;
 mod members;
+mod notes;
 mod options;
 mod permissions;
 mod preview;
@@ -63,6 +68,7 @@ pub(super) mod release_files;
 mod rewritten;
 pub(super) mod role_files;
 mod source;
+mod top;
 mod tree;
 mod type_change;
 mod values;

@@ -8,12 +8,14 @@ use std::rc::Rc;
 use bstr::{BString, ByteSlice};
 
 use super::destination::host_links::HostLinks;
+use super::layers::Layers;
+use super::listing::Listing;
 use super::members::takeover::Known;
 use super::members::unpack::Target;
 use super::options::CopyOptions;
 use super::role_files::with_source_of;
 use super::source::templates::Rendered;
-use super::tree::{self, Layers, Listing};
+use super::tree;
 use crate::Run;
 use crate::changes::Owner;
 use crate::releases::{Account, SharedKind};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::options::{CopyKind, CopyOptions};
-use super::tree;
+use super::{listing, tree};
 use crate::changes::At;
 use crate::records::present_roles;
 use crate::reporting::notice::Notice;
@@ -144,7 +144,7 @@ fn fetch_roles(
 
     let (job, mut options) = implied_copy(run, job, CopyKind::Roles, (from, to))?;
     options.select.recurse = 2;
-    let mut listing = tree::list(run, &job, &options, source, (from, to))?;
+    let mut listing = listing::list(run, &job, &options, source, (from, to))?;
     // Copy only the top directory, and of each role of this host its directory, its rules, its description and its defaults.
     listing.entries.retain(|entry| match RolePath::below_roles(entry.path) {
         Some(path) => (path.is_policy() || path.part == RolePart::Top) && roles.iter().any(|role| role == path.role),

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bstr::ByteSlice;
 
 use crate::changes::undo::Scope;
-use crate::records::ledger::Promised;
+use crate::records::ledger::Named;
 use crate::records::leftovers::Subject;
 use crate::services::{self, Spec, Step};
 use crate::{Query, Run};
@@ -30,7 +30,7 @@ struct FormerService {
 
 impl FormerService {
     /// `promised` is something that a rule has asked for in an earlier run. `None` if it is no service, or still has a rule.
-    fn of(query: &Query<'_>, promised: &Promised) -> Option<FormerService> {
+    fn of(query: &Query<'_>, promised: &Named) -> Option<FormerService> {
         let Subject::Service(name) = &promised.subject else {
             return None;
         };

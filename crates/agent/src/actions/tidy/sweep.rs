@@ -11,7 +11,7 @@ use super::{Clock, EmptyDirs, Links, Plan, Size};
 use crate::changes::{At, Operation};
 use crate::objects::selection;
 use crate::records::members::{MemberRecords, Tidied, digest_of_rule};
-use crate::reporting::event::{ChangeKind, program_of};
+use crate::reporting::event::program_of;
 use crate::run::{FileChange, Planned};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Outcome, Run};
@@ -316,7 +316,7 @@ impl Sweep<'_, '_> {
                 self.fail(path, &io::Error::other(why));
             }
             Ok(_) => {
-                effects.changed(&shown, ChangeKind::Changed, "compressed");
+                effects.changed_irreversibly(&shown, "compressed");
                 effects.say_change(
                     format_args!("Compressing file {shown}"),
                     format_args!("compress file {shown}"),

@@ -19,7 +19,7 @@ use crate::records::triggers::changed_classes;
 use dsau_transfer::fsx::{self, Dir, Meta};
 use dsau_transfer::state::files::LEDGER;
 use dsau_transfer::state::{Durability, Store, Version, key_of};
-pub use progress::{Progress, Promised};
+pub use progress::{Named, Progress};
 
 /// The directory of the ledger, in the state directory. It is saved with the changes of each revision, and a withdrawal restores it.
 pub const DIR: &str = "classdirs";
@@ -147,7 +147,7 @@ pub struct Observed {
     /// The files that the host had before any copy provided them.
     pub first_provided: HashSet<PathBuf>,
     /// The paths that came from the directory of a class which the host has left.
-    pub unwanted: BTreeSet<PathBuf>,
+    pub of_left_classes: BTreeSet<PathBuf>,
 }
 
 impl Observed {

@@ -15,7 +15,7 @@ const MAX_LEFTOVERS: usize = 1000;
 
 /// A service, package or account that a rule for this host has named.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Promised {
+pub struct Named {
     pub subject: Subject,
     /// The files of a service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -29,10 +29,11 @@ pub struct Progress {
     revision: String,
     /// The copies, by their names in the ledger, that have nothing left to record or remove.
     settled: BTreeSet<String>,
-    /// The files of providers that are gone were removed or listed.
-    pub is_swept: bool,
+    /// `actions/former` has removed or listed the files whose copies are gone.
+    #[serde(rename = "is_swept")]
+    pub is_searched: bool,
     /// The services, packages and accounts that rules have named, including those that are leftovers by now.
-    pub promised: BTreeSet<Promised>,
+    pub promised: BTreeSet<Named>,
     /// The classes that have at some time been a group or a name of this host. Unlike a class such as `Monday`, such a class does not come
     /// back by itself once it has ceased to hold.
     pub named: BTreeSet<String>,
@@ -49,13 +50,13 @@ impl Progress {
     pub fn of(&mut self, revision: &str) -> &mut Progress {
         if self.revision != revision {
             self.revision = revision.into();
-            self.is_swept = false;
+            self.is_searched = false;
             self.settled.clear();
         }
         self
     }
 
-    /// A clone without `revision`, `settled` and `is_swept`. These fields only save work: a run that lacks them compares the ledger with
+    /// A clone without `revision`, `settled` and `is_searched`. These fields only save work: a run that lacks them compares the ledger with
     /// its revision again.
     pub(super) fn without_revision(&self) -> Progress {
         let mut lasting = self.clone();
@@ -66,7 +67,7 @@ impl Progress {
 
     /// Whether the ledger is up to date for a provider. If so, and its copy changes no file, the run need not read the ledger.
     pub fn is_current(&self, provider: &str) -> bool {
-        self.is_swept && self.settled.contains(provider)
+        self.is_searched && self.settled.contains(provider)
     }
 
     pub fn set_settled(&mut self, provider: &str, is_settled: bool) {

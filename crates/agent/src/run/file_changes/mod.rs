@@ -12,6 +12,7 @@
 
 mod background_writer;
 mod batch;
+mod describe;
 mod request;
 
 use std::io;
@@ -22,7 +23,6 @@ use bstr::ByteSlice;
 use nix::libc::{S_IFDIR, S_IFIFO};
 
 use super::effects::Effects;
-use super::findings::ShownDiff;
 use crate::changes::planned::{NewObject, Node};
 use crate::changes::undo::{self, PendingChange, Perms, Undo};
 use crate::changes::{At, Operation};
@@ -32,6 +32,7 @@ use crate::reporting::notice::Notice;
 use crate::reporting::report::Level;
 use crate::rules::promise::BytesPath;
 use crate::services::Intent;
+pub use describe::ShownDiff;
 use dsau_base::digest::blake3;
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, Dir, Place};
@@ -90,7 +91,7 @@ impl Effects<'_> {
             Operation::Rename { to, .. } => self.describe_move(path, &to.path),
             Operation::SetAside { at, backup, .. } => self.describe_move(path, &at.aside(backup)),
             Operation::Permissions { old, new, .. } => self.describe_attributes(path, old, new),
-            Operation::Touch { .. } => self.changed(path.display(), ChangeKind::Changed, "times updated"),
+            Operation::Touch { .. } => self.changed_irreversibly(path.display(), "times updated"),
             _ => {
                 let new = operation.written().and_then(|at| self.object_at(at));
                 let diff = if self.dry { diff } else { ShownDiff::default() };

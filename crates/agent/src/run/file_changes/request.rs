@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 
+use super::describe::ShownDiff;
 use crate::changes::{At, Operation};
 use crate::reporting::diff;
 use crate::reporting::notice::Notice;
-use crate::run::findings::ShownDiff;
 use dsau_transfer::fsx::Dir;
 
 #[must_use = "pass it to `Effects::change`"]

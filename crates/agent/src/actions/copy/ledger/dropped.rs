@@ -161,7 +161,7 @@ impl Listed<'_> {
                     ledger.set(&new_path, Some(moved))?;
                 }
                 Fate::Unwanted => {
-                    ledger.observed.borrow_mut().unwanted.insert(path);
+                    ledger.observed.borrow_mut().of_left_classes.insert(path);
                 }
                 Fate::Excluded => {}
                 Fate::Dropped { is_covered } => {

@@ -45,9 +45,9 @@ impl Provider {
     pub fn of(run: &Run<'_>, job: &Job, is_class_dirs: bool, revision: Option<&Revision>) -> Provider {
         // A copy is tracked only if something would later remove its files. Class directories do that themselves. Other copies rely on
         // the sweep of `actions/former`, which sees only the rules of the main phase of the host's own policy.
-        let is_swept =
+        let is_searched =
             run.query.phase == Phase::Main && !run.query.options.is_named() && run.query.options.method.is_none();
-        let is_tracked = (is_class_dirs || is_swept) && run.effects.state.store().is_some();
+        let is_tracked = (is_class_dirs || is_searched) && run.effects.state.store().is_some();
         let revision = if is_tracked { revision } else { None };
 
         let name = name_of(job, is_class_dirs);

@@ -11,7 +11,7 @@ use std::path::Path;
 use bstr::{BString, ByteSlice};
 
 use super::below;
-use crate::actions::copy::tree::Listing;
+use crate::actions::copy::listing::Listing;
 use crate::records::members::{MemberRecords, digest_of_rule};
 use crate::records::releases::{ReleaseRecords, path_of};
 use crate::records::short_digest;

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use bstr::{BStr, BString, ByteSlice};
 
 use super::below;
+use crate::actions::copy::listing::Listing;
 use crate::actions::copy::source::templates::Rendered;
-use crate::actions::copy::tree::Listing;
 use crate::releases::{Spec, is_link_to_release};
 use crate::run::releases::{Offer, OfferedPart};
 use crate::services::Intent;

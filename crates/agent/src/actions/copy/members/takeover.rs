@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::below;
-use crate::actions::copy::tree::Listing;
+use crate::actions::copy::listing::Listing;
 use crate::records::leftovers::Subject;
 use crate::{BytesPath, Level, Run};
 use dsau_base::text::counted;

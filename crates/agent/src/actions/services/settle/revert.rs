@@ -313,6 +313,7 @@ impl Promise<'_, '_> {
                 .say(level, format_args!("Service {name}: reverted {}", list(&self.to_load)));
         }
         for path in &self.to_load {
+            effects.state.trial.note_revert(&path.display());
             effects.changed(path.display(), ChangeKind::Reverted, "");
         }
 

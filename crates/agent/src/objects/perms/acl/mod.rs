@@ -15,7 +15,6 @@ use bstr::ByteSlice;
 
 use super::{DesiredPerms, Enforcement};
 use crate::changes::Operation;
-use crate::reporting::event::ChangeKind;
 use crate::rules::owner;
 use crate::rules::promise::{BadAttr, Job};
 use crate::run::{Effects, FileChange, Query, Run};
@@ -139,7 +138,7 @@ fn report_difference(
             effects.report.inform(format_args!(
                 "{kind} {path} had {what} {current}, changed it to {wanted}"
             ));
-            effects.changed(path, ChangeKind::Changed, format_args!("{what} changed to {wanted}"));
+            effects.changed_irreversibly(path, format_args!("{what} changed to {wanted}"));
         }
     }
     true

@@ -1,7 +1,7 @@
 //! What the policy may still ask of this host in another run: at another hour, or after another result of a command.
 //!
 //! A copy under `Hr03::` does not run at noon, but its file must not be removed for that reason. So the policy is read again as an
-//! outline, in which a class holds, does not hold, or is unknown. The outlook lists the objects of the rules that may hold.
+//! outline, in which a class holds, does not hold, or is unknown. [`Possible`] lists the objects of the rules that may hold.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -72,7 +72,7 @@ struct Object {
 
 /// The objects of the rules that this run has not carried out, but that another run may.
 #[derive(Default)]
-pub(super) struct Outlook(Vec<Object>);
+pub(super) struct Possible(Vec<Object>);
 
 /// The classes that the names and aliases in `cfrun.hosts` define on their hosts.
 fn host_name_classes(inputs: &mut Inputs<'_>) -> BTreeSet<BString> {
@@ -85,12 +85,12 @@ fn host_name_classes(inputs: &mut Inputs<'_>) -> BTreeSet<BString> {
         .collect()
 }
 
-impl Outlook {
-    /// Reads the outlook from the policy on this host.
+impl Possible {
+    /// Reads the possible from the policy on this host.
     ///
     /// `groups_and_names_ever_held` is kept in the ledger from run to run. It has the classes that have been a group or a name of this
     /// host. The present groups and names are added to it.
-    pub fn read(run: &Run<'_>, groups_and_names_ever_held: &mut BTreeSet<String>) -> Outlook {
+    pub fn read(run: &Run<'_>, groups_and_names_ever_held: &mut BTreeSet<String>) -> Possible {
         let query = &run.query;
         let facts = query.machine.host();
         let mut inputs = Inputs {
@@ -143,7 +143,7 @@ impl Outlook {
             matches!(&*name, "host" | "fqhost" | "domain") || query.current_context().values().has(&name)
         };
 
-        let mut outlook = Outlook::default();
+        let mut possible = Possible::default();
         for (rule, applies) in outline.rules_of(&classes) {
             let written = rule.destination().unwrap_or(rule.promiser.as_bstr());
             // A stable text expands alike in every run. In any other, the variables that may change stay, and become wildcards.
@@ -155,10 +155,10 @@ impl Outlook {
                 (false, _) => vec![outline.expand(written)],
             };
             for text in texts {
-                outlook.add(rule.section, rule.has_class_dirs(), text);
+                possible.add(rule.section, rule.has_class_dirs(), text);
             }
         }
-        outlook
+        possible
     }
 
     pub fn add(&mut self, section: Section, is_class_dirs: bool, text: BString) {

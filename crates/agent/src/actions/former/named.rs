@@ -5,10 +5,10 @@ use std::path::Path;
 
 use bstr::ByteSlice;
 
-use super::outlook::Outlook;
+use super::possible::Possible;
 use crate::actions::{packages, users};
 use crate::changes::undo::Scope;
-use crate::records::ledger::Promised;
+use crate::records::ledger::Named;
 use crate::records::leftovers::Subject;
 use crate::rules::owner;
 use crate::services::{self, Spec};
@@ -16,7 +16,7 @@ use crate::{BytesPath, Query};
 use dsau_policy::Section;
 
 /// The services, packages and accounts of the rules that hold in this run.
-pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
+pub(super) fn current(query: &Query<'_>) -> BTreeSet<Named> {
     let mut all = BTreeSet::new();
     for rule in query.all_rules().iter().filter(|rule| query.holds(&rule.class)) {
         let values = |name| {
@@ -39,26 +39,26 @@ pub(super) fn current(query: &Query<'_>) -> BTreeSet<Promised> {
         for name in query.iterate(rule.promiser.as_bstr()) {
             let subject = subject_named(name.to_string());
             let watch = watch.clone();
-            all.insert(Promised { subject, watch });
+            all.insert(Named { subject, watch });
         }
     }
     all
 }
 
 /// Whether a set has a subject. Different names of one service count as equal.
-pub(super) fn has(all: &BTreeSet<Promised>, subject: &Subject) -> bool {
-    all.iter().any(|promised| match (&promised.subject, subject) {
+pub(super) fn has(all: &BTreeSet<Named>, subject: &Subject) -> bool {
+    all.iter().any(|named| match (&named.subject, subject) {
         (Subject::Service(one), Subject::Service(other)) => services::key_of_name(one) == services::key_of_name(other),
         (one, other) => one == other,
     })
 }
 
 /// Whether a rule that does not hold in this run may ask for a subject later.
-pub(super) fn may_return(outlook: &Outlook, subject: &Subject) -> bool {
+pub(super) fn may_return(possible: &Possible, subject: &Subject) -> bool {
     match subject {
-        Subject::Service(name) => outlook.may_name(Section::Services, name),
-        Subject::Package(name) => outlook.may_name(Section::Packages, name),
-        Subject::Account(name) => outlook.may_name(Section::Users, name),
+        Subject::Service(name) => possible.may_name(Section::Services, name),
+        Subject::Package(name) => possible.may_name(Section::Packages, name),
+        Subject::Account(name) => possible.may_name(Section::Users, name),
         Subject::File(_) | Subject::Member(..) | Subject::Stopped(_) | Subject::Other => false,
     }
 }
@@ -87,15 +87,15 @@ pub(super) fn exists(query: &Query<'_>, subject: &Subject) -> bool {
     }
 }
 
-/// The name of `promised`, if that is a service which reads the file at `path`.
-pub(super) fn reader_of<'p>(query: &Query<'_>, promised: &'p Promised, path: &Path) -> Option<&'p str> {
-    let Subject::Service(name) = &promised.subject else {
+/// The name of `named`, if that is a service which reads the file at `path`.
+pub(super) fn reader_of<'p>(query: &Query<'_>, named: &'p Named, path: &Path) -> Option<&'p str> {
+    let Subject::Service(name) = &named.subject else {
         return None;
     };
 
     let spec = Spec::named(name);
     let watched = Scope::below(
-        promised
+        named
             .watch
             .iter()
             .cloned()
