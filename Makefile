@@ -3,7 +3,7 @@
 # make test-all   as root: installs what it needs, then 'make test', lints, packages and the lab
 # make check      format, lints and the quick tests; needs no root, and installs nothing
 # make test-long  as root: the long scenarios; ONLY='NAME...' selects some of tests/scenarios/list
-# make test-release   as root: the scenarios with virtual machines or other releases of Debian, and one that sets the clock
+# make test-release   as root: the whole searches, the scenarios with virtual machines or other releases of Debian, and one that sets the clock
 # make demo       sets up, changes and repairs four hosts, and shows every command
 # make demo-ha    a master that survives a power cut: three members of a cluster and two clients
 # make lab        the same four hosts, to try things on

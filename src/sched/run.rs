@@ -126,7 +126,7 @@ impl AgentRun {
 
     /// The result that the agent has recorded; `None` if it was killed.
     fn summary(&self, outcome: &Outcome, now: &Zoned) -> Option<RunSummary> {
-        let runs = Store::peek::<Runs>(&self.state.join(Runs::FILE)).ok()??;
+        let runs = Store::load::<Runs>(&self.state.join(Runs::FILE));
         let began = now.timestamp().as_second();
         // Process IDs are reused, so the recorded run must also have begun no earlier than this one.
         let ours = |run: &RunSummary| run.pid == outcome.pid && run.began >= began;

@@ -563,3 +563,85 @@ fn download_copes_with_what_the_host_has() {
         );
     });
 }
+
+#[test]
+fn link_waits_for_the_build_of_a_removed_release() {
+    with_site(|case| {
+        case.rules(BUILT);
+        case.release("v1", &[], "");
+        case.push(&[]);
+        let first = case.on(0, "readlink /opt/crm");
+        case.release("v2", &[], "");
+        case.site.write("master_files/all/srv/motd", "v2");
+        case.push(&[]);
+        case.on(0, &format!("rm -r {first}"));
+        case.steps(0);
+
+        let preview = case.push(&["--rollback", "--preview"]);
+        assert!(preview.contains("/opt/crm: stays until"), "{preview}");
+        case.push(&["--rollback"]);
+        assert_eq!(case.steps(0), "compile drain restart undrain");
+        assert_eq!(
+            (case.loaded(0), case.on(0, "cat /srv/motd")),
+            ("v1".into(), "v0".into())
+        );
+    });
+}
+
+#[test]
+fn damaged_records_stop_the_releases_until_they_are_dismissed() {
+    with_site(|case| {
+        case.rules(&format!("{BUILT} {MIGRATE}"));
+        case.release("v1", &[], "");
+        case.push(&[]);
+        fs::write(
+            case.site.on_host(0, "/var/opt/dsau/cfengine/state/releases"),
+            "dsau-state 1 x\n{}",
+        )
+        .unwrap();
+        case.steps(0);
+
+        case.release("v2", &[], "");
+        for _ in 0..2 {
+            case.fails(&["--batch", "1"], "no release is built or switched");
+            assert_eq!((case.steps(0), case.loaded(0)), (String::new(), "v1".into()));
+        }
+        case.site.cfagent(0, &["--dismiss"]);
+        case.push(&["--batch", "1"]);
+        assert_eq!(case.loaded(0), "v2");
+    });
+}
+
+/// The rule of `transfer/state/files`, for each file that a host with services, secrets and releases has.
+#[test]
+fn damaged_state_file_is_named_by_the_next_push() {
+    with_site(|case| {
+        case.site.write_tree(&Tree::initial());
+        case.push(&[]);
+        case.site.write("master_files/all/srv/shop/conf", "v1");
+        case.push(&[]);
+        let state = case.site.on_host(0, "/var/opt/dsau/cfengine/state");
+        let listed = case.on(0, &format!("grep -rl '^dsau-state 1 ' {}", state.display()));
+        // The records of revisions go with the stack that names them, and the unsynced version of a file is ignored if it is damaged.
+        let files = Vec::from_iter(listed.lines().filter(|path| {
+            (!path.contains("/revisions/") || path.ends_with("/stack")) && !path.ends_with(".unsynced")
+        }));
+        assert!(files.len() > 10, "{listed}");
+
+        for file in &files {
+            fs::write(file, "dsau-state 1 x\n{}").unwrap();
+        }
+        case.site.write("master_files/all/srv/shop/conf", "v2");
+        let output = case.cfrun(&[]).text;
+        let is_silent = |file: &&&str| {
+            fs::read(file).ok().is_none_or(|now| now != b"dsau-state 1 x\n{}")
+                && !output.contains(&format!("{file} is damaged"))
+        };
+        assert_eq!(
+            Vec::from_iter(files.iter().filter(is_silent)),
+            [] as [&&str; 0],
+            "{output}"
+        );
+        assert!(output.matches(" is damaged (").count() >= 10, "{output}");
+    });
+}

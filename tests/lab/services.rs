@@ -263,6 +263,33 @@ fn rollback_restores_the_units_around_a_service() {
 }
 
 #[test]
+fn revert_starts_the_unit_that_a_conflict_has_stopped() {
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
+    let unit = |line: &str, program: &str| {
+        format!("[Unit]\n{line}\n[Service]\nExecStart={program}\n[Install]\nWantedBy=multi-user.target\n")
+    };
+    lab.write("host", "/etc/systemd/system/old.service", unit("", "/bin/sleep 1000"));
+    lab.ok("host", "systemctl start old");
+    lab.write(
+        "host",
+        "/root/p.cf",
+        "control: actionsequence = ( copy )\ncopy: any:: /root/golden dest=/ classdirs=true\nservices: any:: app",
+    );
+    let app = |line: &str, program: &str| golden(&lab, "/etc/systemd/system/app.service", &unit(line, program));
+
+    // The first start of a new service fails, and later a change of the one that runs.
+    app("Conflicts=old.service", "/bin/false");
+    agent(&lab, "", 1, &["old.service is started again"]);
+    lab.ok("host", "systemctl is-active old");
+
+    app("", "/bin/sleep 1000");
+    agent(&lab, "", 0, &["Started service app"]);
+    app("Conflicts=old.service", "/bin/false");
+    agent(&lab, "", 1, &["old.service is started again"]);
+    lab.ok("host", "systemctl is-active old && systemctl is-active app");
+}
+
+#[test]
 fn push_reports_a_run_that_restarts_cfservd() {
     let Some(lab) = master_and_machine() else { return };
     let master = "/var/opt/dsau/cfengine_master";

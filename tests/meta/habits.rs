@@ -16,7 +16,7 @@ struct Habit {
     advice: &'static str,
 }
 
-const HABITS: [Habit; 3] = [
+const HABITS: [Habit; 4] = [
     Habit {
         find: tuple_lets,
         limit: 0,
@@ -32,7 +32,19 @@ const HABITS: [Habit; 3] = [
         limit: 0,
         advice: "use 'if' for a condition that does not depend on the item",
     },
+    Habit {
+        find: dropped_damage,
+        limit: 0,
+        advice: "use 'Store::load', which has a damaged file reported",
+    },
 ];
+
+/// `Store::peek(path).ok()`
+fn dropped_damage(code: &str) -> Vec<usize> {
+    static PEEK: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"Store::peek[^;{}]*?\)\s*\.ok\(\)|Ok\(Some\(\w+\)\) = Store::peek").unwrap());
+    PEEK.find_iter(code).map(|found| found.start()).collect()
+}
 
 /// `let (a, b) = (x, y);`
 fn tuple_lets(code: &str) -> Vec<usize> {

@@ -221,16 +221,13 @@ pub fn resume(transcript: Transcript) -> std::io::Result<Receiver<AgentEvent>> {
 pub fn run_summary(began: SystemTime) -> Option<RunCounts> {
     let began = clock::seconds_at(began)?;
     let state = Paths::from_env().state();
-    let runs: Runs = Store::peek(&state.join(Runs::FILE)).ok()??;
+    let runs: Runs = Store::load(&state.join(Runs::FILE));
     let run = runs.runs.last()?;
     if u64::try_from(run.began).ok()? < began {
         return None;
     }
 
-    let policy: CurrentPolicy = Store::peek(&state.join(CurrentPolicy::FILE))
-        .ok()
-        .flatten()
-        .unwrap_or_default();
+    let policy: CurrentPolicy = Store::load(&state.join(CurrentPolicy::FILE));
     let to_u32 = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
     Some(RunCounts {
         kept: to_u32(run.kept),

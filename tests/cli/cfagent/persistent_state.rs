@@ -57,7 +57,7 @@ fn a_class_of_set_state_holds_in_later_runs_until_it_is_unset_or_its_time_is_up(
     let written = store(&lab).update("classes", |classes: &mut dsau::state::Classes| {
         classes.until.insert("held".into(), past);
     });
-    assert_eq!(written.unwrap(), None);
+    written.unwrap();
     assert!(!holds(&["-K"]));
 }
 
@@ -177,7 +177,7 @@ fn seen(lab: &Client, direction: Direction, host: (&str, &str), hours: &[i64]) {
             });
         }
     });
-    assert_eq!(written.unwrap(), None);
+    written.unwrap();
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn the_machine_is_measured_against_what_is_usual() {
         history.measures.insert("diskfree".into(), usual(-20.0, 1.0));
         history.measures.insert("rootprocs".into(), usual(1e6, 1.0));
     });
-    assert_eq!(written.unwrap(), None);
+    written.unwrap();
     let ran = lab.run(&["-K"]);
     assert!(ran.out.contains(" a -20.00 s 1.00"), "{}", ran.out);
     assert!(ran.out.contains(", average -20.00 +/- 1.00"), "{}", ran.out);

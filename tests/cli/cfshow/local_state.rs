@@ -124,7 +124,7 @@ fn the_last_runs_are_shown_in_words() {
         runs.add(run(1_795_294_165, 0));
         runs.add(run(1_795_297_765, 1));
     });
-    assert_eq!(written.unwrap(), None);
+    written.unwrap();
     let one = shown(&lab, &["--last"]);
     let words = "11 promises: 10 kept, 1 repaired, 0 failed, 0 skipped, in 2.045 s";
     assert_eq!(one, [format!("Sat Nov 21 21:49:25 2026 {words}, status 1")]);

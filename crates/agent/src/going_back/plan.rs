@@ -384,16 +384,17 @@ impl Stage {
         }
 
         // If no restored file triggers a command, its effect stays. After a partial revert, that is because its files stay on purpose.
-        let unrepeated = self
+        let mut lasting: Vec<_> = self
             .commands
             .iter()
-            .filter(|command| !self.is_partial && !command.is_triggered(&classes));
-        let mut lasting = Vec::from_iter(effects.irreversible.0.iter().cloned());
-        lasting.extend(unrepeated.map(|command| Remnant::Command {
-            program: command.program(),
-            line: None,
-            has_failed: false,
-        }));
+            .filter(|command| !self.is_partial && !command.is_triggered(&classes))
+            .map(|command| Remnant::Command {
+                program: command.program(),
+                line: None,
+                has_failed: false,
+            })
+            .chain(effects.irreversible.0.iter().cloned())
+            .collect();
         lasting.sort_by_cached_key(Remnant::to_string);
         lasting.dedup_by_key(|remnant| remnant.to_string());
 

@@ -73,8 +73,10 @@ impl Run<'_> {
         }
 
         for (Preparation::Build(link), _) in &plan.waiting {
-            let text = format_args!("{} stays until its earlier release is built", link.display());
-            effects.report.say(Level::Silent, text);
+            let link = link.display();
+            let detail = "stays until its earlier release is built";
+            effects.report.say(Level::Silent, format_args!("{link} {detail}"));
+            effects.changed(link, ChangeKind::Changed, detail);
         }
         for change in plan
             .stages

@@ -219,10 +219,11 @@ pub(super) fn check(
         source,
     })?;
     let versions = |hosts: Vec<String>| {
-        let known = hosts.into_iter().filter_map(|host| Some((reports.of(&host)?, host)));
-        Vec::from_iter(
-            known.filter(|(report, _)| !report.version.is_empty() && used.iter().any(|lack| !(lack.is_known)(report))),
-        )
+        hosts
+            .into_iter()
+            .filter_map(|host| Some((reports.of(&host)?, host)))
+            .filter(|(report, _)| !report.version.is_empty() && used.iter().any(|lack| !(lack.is_known)(report)))
+            .collect::<Vec<_>>()
     };
     let old_hosts = versions(request.hosts.iter().map(ToString::to_string).collect());
     let old_nodes = versions(if master.is_package() {

@@ -12,6 +12,7 @@ mod methods;
 mod removal;
 mod revisions;
 mod shared;
+mod spared;
 mod unsynced;
 mod validate;
 mod withdrawal;

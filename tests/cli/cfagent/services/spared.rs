@@ -1,0 +1,125 @@
+//! What the revert of a service leaves in place: revoked ssh keys, and repairs of edits by hand.
+
+use super::revisions::{golden, push, staged};
+use super::*;
+
+fn key(number: u8) -> String {
+    format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA{number:0>42} user{number}\n")
+}
+
+/// A client that has accepted these further files. Its copy purges.
+fn client_with(files: &[(&str, &str)]) -> Client {
+    let client = client(&format!("{COPY} purge=true\n{SERVICE}"));
+    for (name, content) in files {
+        client.file(&format!("golden/{name}"), content, 0o644);
+    }
+    assert_ran(&run(&client), 0, "Reloaded");
+    client
+}
+
+#[test]
+fn revoked_key_stays_revoked() {
+    for word in ["typo", "sick"] {
+        let client = client_with(&[("keys", &format!("# staff\n{}no-pty {}", key(1), key(2)))]);
+        client.file("golden/keys", &key(1), 0o644);
+        client.file("golden/a.conf", &format!("{word}\n"), 0o644);
+        // The second run holds the rejected change back.
+        for _ in 0..2 {
+            assert_eq!(run(&client).status, 1);
+            assert_eq!(client.read("etc/keys"), key(1));
+            assert_eq!(client.read("loaded"), format!("old\n{}", key(1)));
+        }
+    }
+}
+
+#[test]
+fn list_of_revoked_keys_keeps_a_new_entry() {
+    for (old, new) in [(String::new(), key(1)), ("SSHKRL\n\0a".into(), "SSHKRL\n\0ab".into())] {
+        let client = client_with(&[("revoked", &old)]);
+        client.file("golden/revoked", &new, 0o644);
+        client.file("golden/a.conf", "typo\n", 0o644);
+        assert_ran(&run(&client), 1, "reverted W/etc/a.conf\n");
+        assert_eq!(client.read("etc/revoked"), new);
+    }
+}
+
+#[test]
+fn removed_list_returns_without_its_revoked_keys() {
+    let client = client_with(&[("keys", &(key(1) + &key(2))), ("other", &key(3))]);
+    for name in ["keys", "other"] {
+        fs::remove_file(client.w().join("golden").join(name)).unwrap();
+    }
+    client.file("golden/moved", &key(1), 0o644);
+    client.file("golden/a.conf", "typo\n", 0o644);
+    for _ in 0..2 {
+        assert_eq!(run(&client).status, 1);
+        assert_eq!(
+            (client.read("etc/keys"), client.read("etc/other")),
+            (key(1), String::new())
+        );
+        assert!(!client.w().join("etc/moved").exists());
+    }
+
+    client.file("golden/a.conf", "new\n", 0o644);
+    assert_ran(&run(&client), 0, "Reloaded");
+    assert_eq!(client.read("loaded"), format!("new\n{}", key(1)));
+}
+
+#[test]
+fn other_files_with_keys_are_reverted() {
+    let settings = |number| format!("port 22\nlog yes\n{}", key(number));
+    let client = client_with(&[("id", "first\n"), ("id.pub", &key(1)), ("settings", &settings(1))]);
+    let before = client.read("loaded");
+    client.file("golden/id", "typo\n", 0o644);
+    client.file("golden/id.pub", &key(2), 0o644);
+    client.file("golden/settings", &settings(2), 0o644);
+    assert_ran(&run(&client), 1, "reverted W/etc/id, W/etc/id.pub, W/etc/settings");
+    assert_eq!(client.read("loaded"), before);
+}
+
+/// A host with a.conf, b.conf and c.conf from a revision.
+fn staged_client() -> Client {
+    let client = staged(SERVICE);
+    golden(&client, "master_files/all/b.conf", Some("b\n"));
+    golden(&client, "master_files/all/c.conf", Some("c\n"));
+    push(&client, None, || assert_ran(&run(&client), 0, "Reloaded"));
+    client
+}
+
+#[test]
+fn repairs_outlast_a_rejected_change() {
+    for word in ["typo\n", "sick\n"] {
+        let client = staged_client();
+        client.file("etc/b.conf", "by hand\n", 0o644);
+        client.file("loaded", "old\nby hand\nc\n", 0o644);
+        fs::remove_file(client.w().join("etc/c.conf")).unwrap();
+        golden(&client, "master_files/all/a.conf", Some(word));
+        push(&client, None, || {
+            assert_ran(&run(&client), 1, "reverted W/etc/a.conf\n")
+        });
+        assert_eq!(client.read("loaded"), "old\nb\nc\n");
+
+        calls(&client);
+        assert_ran(&run(&client), 1, "reverted by an earlier run");
+        assert_eq!(calls(&client), "");
+    }
+}
+
+#[test]
+fn repair_is_reverted_if_the_service_fails_with_it() {
+    let client = staged_client();
+    // Since the file was accepted, the service has come to need the edit.
+    let script = SCRIPT.replace("grep -r fatal etc && exit 1", "grep -q hand etc/b.conf || exit 1");
+    support::write_program(client.root().join("etc/init.d/app"), &script);
+    client.file("etc/b.conf", "by hand\n", 0o644);
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    push(&client, None, || assert_ran(&run(&client), 1, "reverted W/etc/b.conf"));
+    assert_eq!(client.read("loaded"), "old\nby hand\nc\n");
+
+    calls(&client);
+    assert_ran(&run(&client), 1, "reverted by an earlier run");
+    assert_eq!(
+        (calls(&client).as_str(), client.read("etc/b.conf").as_str()),
+        ("", "by hand\n")
+    );
+}
