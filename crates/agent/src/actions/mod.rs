@@ -7,7 +7,7 @@
 //! To add an action:
 //!
 //! 1. Write `NAME.rs` with a `pub static ACTION: Action`. Give it the word for the action sequence, the section, the `operator` for locks,
-//!    `work: Work::Each(keep)` and `..Action::DEFAULT`. Set `is_reversible` if the undo log has everything that the action changes.
+//!    `work: Work::Each(keep)` and `..Action::DEFAULT`. Set `is_reversible` if `going_back` takes back everything that the action changes.
 //! 2. In `fn keep(run: &mut Run<'_>, job: &Job)`, compare `job.path()` with the rule. `run.query.value(job, "mode")` reads an attribute.
 //!    Look at files through `run.effects.files`, so that a dry run sees what earlier rules would have done.
 //! 3. Describe each change of a file as an `Operation`, and pass it to `run.effects.change` with its messages. That holds, records and

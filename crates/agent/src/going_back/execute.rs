@@ -1,21 +1,18 @@
 //! Carries a plan out, or says what that would do. Each step can be repeated after a crash.
 
-use std::collections::BTreeSet;
 use std::io;
 
 use super::commands::{Repeated, Repetition};
-use super::goals::Goal;
 use super::outcome::Outcome;
 use super::plan::{Plan, Stage};
 use super::restorer::Restorer;
-use crate::changes::undo::{NetChange, Scope, Undo};
-use crate::records::remnant::CommandLine;
+use crate::changes::undo::{Scope, Undo};
 use crate::records::rewrites;
 use crate::reporting::event::ChangeKind;
-use crate::services::{self, ConfigChange, Failure, Files, Step, Watch, key_of_name};
+use crate::services::{self, Failure, Files, Step, Watch, key_of_name};
 use dsau_base::sys::Paths;
 
-/// Called after the files of each stage, with its index, so that the entry can record them before any command runs.
+/// Called after the files of each stage, with its index, so that the caller can record them before a command is repeated.
 type Checkpoint<'a> = &'a mut dyn FnMut(usize, &Stage) -> io::Result<()>;
 
 impl Plan {
@@ -35,12 +32,12 @@ impl Plan {
         checkpoint: Checkpoint<'_>,
         outcome: &mut Outcome,
     ) -> io::Result<()> {
-        // 1. Stop what is not to run, while its start script or unit is still there.
-        let neighbours = self.neighbours.clone().unwrap_or_default();
-        let mut restorer = Restorer::new(paths, neighbours, self.goals.values());
-        restorer.stop_first(self.goals.values(), outcome);
+        // Stop what is not to run, while its start script or unit is still there.
+        let goals = self.goals.values();
+        let mut restorer = Restorer::new(paths, self.neighbours.clone().unwrap_or_default(), goals.clone());
+        restorer.stop_first(goals, outcome);
 
-        // 2. Drain the services that will be restarted, and restore the files.
+        // Drain the services that will be restarted, and restore the files.
         for index in 0..self.stages.len() {
             if self.stages[index].is_tried {
                 continue;
@@ -60,7 +57,7 @@ impl Plan {
             checkpoint(index, &self.stages[index])?;
         }
 
-        // 3. Repeat the commands that these files trigger, and 4. have the services and their neighbours follow.
+        // Repeat the commands that these files trigger, and have the services follow, unless an earlier attempt has done all that.
         let is_done = self.was_completed && outcome.changes.is_empty();
         outcome.needs_run = self.needs_run();
         rewrites::following(&paths.state(), || {
@@ -73,7 +70,7 @@ impl Plan {
         })
     }
 
-    /// What [`Plan::execute`] would do, besides restoring the files of the stages.
+    /// What [`Plan::execute`] would do, besides what the stages say themselves: their files, and what is not undone.
     pub fn preview(&self, paths: &Paths) -> Outcome {
         let mut outcome = Outcome::default();
         self.repeat_commands(&mut outcome, |_| Some(Repeated::Done));
@@ -105,15 +102,13 @@ impl Plan {
                 .iter()
                 .flat_map(|units| units.plan(paths).unwrap_or_default()),
         );
-        outcome
-            .remains
-            .extend(self.stages.iter().flat_map(|stage| stage.sequel.remains.clone()));
+
         outcome
     }
 
     fn drain(&self, paths: &Paths, stage: &Stage, outcome: &mut Outcome) {
         for (goals, loads) in [
-            (&self.taken_over, &stage.loads_of_successor),
+            (&self.taken_over, &stage.loads_of_next),
             (&self.goals, &stage.sequel.loads),
         ] {
             for (key, change) in &loads.services {
@@ -141,19 +136,6 @@ impl Plan {
         outcome.changes.extend(stage.files.changes(paths));
     }
 
-    /// After a full disk: the services that this attempt has given all their files back. There are none before the last stage, whose
-    /// predecessors restore the files of other withdrawn revisions.
-    fn complete_services(&self, paths: &Paths) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
-        let last = self.stages.last().filter(|stage| stage.is_tried);
-        self.services().filter(move |(goal, _)| {
-            let scope = goal.service.spec.scope(paths);
-            last.is_some_and(|Stage { files, .. }| {
-                files.restored().map(NetChange::path).any(|path| scope.contains(&path))
-                    && !files.postponed().any(|(path, _)| scope.contains(&path))
-            })
-        })
-    }
-
     /// Has `run` repeat the commands that are due, each once. It returns `None` for one that it leaves out.
     fn repeat_commands(&self, outcome: &mut Outcome, mut run: impl FnMut(&Repetition) -> Option<Repeated>) {
         outcome.repeated = self
@@ -169,14 +151,10 @@ impl Plan {
                     continue;
                 }
                 due.push(command);
+                // What a service has repeated for one journal is no longer done if another journal calls for it.
                 outcome.repeated.remove(command.line.as_slice());
 
-                let line = CommandLine(command.line.to_string());
-                if self
-                    .commands_of_successor
-                    .as_ref()
-                    .is_some_and(|lines| lines.contains(&line))
-                {
+                if self.is_left_to_next(command) {
                     continue;
                 }
                 let Some(result) = run(command) else { continue };
@@ -195,29 +173,19 @@ impl Plan {
     }
 
     fn restore_services(&self, paths: &Paths, restorer: &mut Restorer<'_>, outcome: &mut Outcome) -> io::Result<()> {
-        // Some services work only after the run that follows. A drained one takes no requests, so its restart is left to that run, and
-        // so is that of a service whose release has yet to be built. Any other is restored now: the host may need it for that run.
-        let mut reloads = self.awaiting_commands();
-        let mut deferred = BTreeSet::new();
-        let awaited = self.services().filter(|(goal, _)| self.awaits_preparation(paths, goal));
-        let drained = reloads.iter().filter(|(key, _)| outcome.drains.has_drained(key));
-        for (key, change) in awaited
-            .map(|(goal, change)| (goal.service.spec.key(), change))
-            .chain(drained.map(|(key, change)| (key.as_str(), Some(*change))))
-        {
-            // If the owed restart cannot be recorded, it is done at once.
-            if Watch::open(&paths.state(), key, Scope::Below(Vec::new()))
-                .add_owed(change)
+        // If a deferred restart cannot be recorded as owed, it is done at once.
+        let mut deferred = self.deferred(paths, &outcome.drains);
+        deferred.retain(|key, change| {
+            Watch::open(&paths.state(), key, Scope::Below(Vec::new()))
+                .add_owed(*change)
                 .is_ok()
-            {
-                deferred.insert(key.to_string());
-            }
-        }
-        reloads.retain(|key, _| !deferred.contains(key));
+        });
+        let mut reloads = self.awaiting_commands();
+        reloads.retain(|key, _| !deferred.contains_key(key));
 
         let services = self
             .services()
-            .filter(|(goal, _)| !deferred.contains(goal.service.spec.key()));
+            .filter(|(goal, _)| !deferred.contains_key(goal.service.spec.key()));
         restorer.restore_all(services, &self.watched(), outcome)?;
 
         // The run that follows tries the services in `reloads` again, and reports the result. So their failures are dropped here.

@@ -19,7 +19,7 @@ pub enum LaterEdits {
     #[default]
     Keep,
     Overwrite,
-    /// If any object cannot be restored, none is.
+    /// If the forecast has any object that stays, none is restored.
     Refuse,
 }
 
@@ -251,7 +251,7 @@ impl Files {
             .collect()
     }
 
-    /// The paths that a later run must try again, because their disk is full or read-only.
+    /// The paths that a later run must try again, because their disk is full or read-only, or has failed to sync them.
     pub(super) fn postponed(&self) -> impl Iterator<Item = (PathBuf, &io::Error)> {
         let unwritten = self.staying().filter_map(|(change, obstacle)| match obstacle {
             Obstacle::Io(error) if is_transient(error) => Some((change.path(), error)),

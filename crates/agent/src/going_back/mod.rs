@@ -1,25 +1,27 @@
 //! Going back: the one procedure by which a host takes changes back.
 //!
-//! [`Plan::new`] reads journals and the disk, changes nothing, and decides. [`Plan::execute`] carries the plan out, and
-//! [`Plan::preview`] says what that would do. **A new kind of change is taught to `plan`**, and all entries then know it. If it is not a
-//! file, the plan learns of it by a field of [`SideEffects`].
+//! [`Plan::new`] looks at the journals and the disk, changes nothing, and decides. [`Plan::execute`] carries the plan out, and
+//! [`Plan::preview`] says what that would do.
 //!
-//! The five entries differ in their journals, and in their [`Parameters`]:
+//! **A new kind of change is taught to `plan`**, and to none of the callers below. A change of files needs no more. Any other kind is
+//! recorded in a field of [`SideEffects`], and its step is added to `execute`.
 //!
-//! | entry | where | journals | `later_edits` | `only` | further parameters |
+//! The five callers differ in their journals, and in their [`Parameters`]:
+//!
+//! | caller | where | journals | `later_edits` | `only` | further parameters |
 //! |---|---|---|---|---|---|
-//! | withdrawal | `revisions/trial/revert` | of the withdrawn revisions | keep | | `earlier`, `pauses_on_full_disk` |
-//! | shortcut | `revisions/trial/shortcut` | the same | keep | what the next revision lacks | the same, and `successor` |
+//! | withdrawal | `revisions/trial/revert` | of the withdrawn revisions | keep | | `earlier`, `pauses_on_full_disk`, `was_completed` |
+//! | shortcut | `revisions/trial/shortcut` | the same | keep | what differs | `earlier`, `pauses_on_full_disk`, `next` |
 //! | `update.conf` | `revisions/trial/shortcut` | the same | keep | that file | |
-//! | a service | `actions/services/settle/revert` | of that service | overwrite | not keys or repairs | |
+//! | a service | `actions/services/settle` | of that service | overwrite | not keys or repairs | |
 //! | `cfagent --undo` | `undo_run` | the log of one run | refuse, or overwrite | | |
 //!
-//! An entry does only its own bookkeeping: which journals are due, and what it records afterwards. A service that reverts its files is in
-//! the middle of its turn, so it loads them itself.
+//! Only revisions record side effects. The last two callers drain by the rules that they know, and their plans have no services: a service
+//! that reverts its files is in the middle of its turn, and loads them itself. It then has its neighbours restored by a second plan.
 //!
 //! | file | owns |
 //! |---|---|
-//! | `plan` | all decisions |
+//! | `plan` | what is to be done, and what cannot be undone |
 //! | `execute` | the order of the steps, for real or as a preview |
 //! | `outcome` | what was done, and what remains: [`Outcome`] |
 //! | `side_effects` | what a revision has done besides changing files |
@@ -46,5 +48,5 @@ pub use undo_run::{Progress, UndoError, Undone, undo_run};
 
 pub(crate) use commands::{Repeated, Repetition};
 pub(crate) use files::{LaterEdits, is_shown, is_transient};
-pub(crate) use plan::{History, Parameters, Plan, Preparation, Sequel, Stage, Successor};
+pub(crate) use plan::{History, NextRevision, Parameters, Plan, Preparation, Sequel, Stage};
 pub(crate) use side_effects::{SavedCommand, Service, SideEffects, classes_of};

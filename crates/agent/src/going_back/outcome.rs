@@ -14,7 +14,7 @@ use dsau_base::sys::Paths;
 pub struct Outcome {
     /// Paths outside the inputs directory, commands, and steps on services.
     pub changes: Vec<(String, ChangeKind)>,
-    /// What was not undone.
+    /// What could not be undone about neighbours. A withdrawal adds what its stages have left.
     pub remains: Vec<Remnant>,
     /// Commands and services that fail with the restored files, each with the cause.
     pub failures: Vec<(String, String)>,

@@ -1,7 +1,10 @@
-//! Decides what going back does to a host. This file reads journals and the disk, and changes nothing.
+//! Decides what going back does to a host. This file looks at the disk, and changes nothing.
 //!
-//! A plan has a [`Stage`] for each journal, the latest first. A stage has the files to restore, and a [`Sequel`]: what follows from them
-//! for commands and services, and what cannot be undone. If a file unexpectedly stays, the sequel is derived again by the same function.
+//! The input is a [`History`] for each journal: its changes of files, and what else was done. The plan has a [`Stage`] for each, the latest
+//! first. A stage has the files to restore, and a [`Sequel`]: what follows from them for commands and services, and what cannot be undone.
+//!
+//! Two revisions may matter besides those that are withdrawn. The *earlier* one is the last that the host keeps. The *next* one is the one
+//! that it must run afterwards; it is given only for a shortcut, which leaves out all that this run would do again.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -19,10 +22,11 @@ use crate::changes::undo::{NetChange, ObjectState};
 use crate::records::ledger::Ledger;
 use crate::records::releases::ReleaseRecords;
 use crate::records::remnant::{CommandLine, Remnant};
+use crate::services::drain::Drains;
 use crate::services::{ConfigChange, Neighbours};
 use dsau_base::sys::Paths;
 
-/// How the entries differ. The default takes everything back that nobody has changed since.
+/// How the callers differ. The default takes everything back that nobody has changed since.
 #[derive(Default)]
 pub struct Parameters<'a> {
     pub later_edits: LaterEdits,
@@ -31,10 +35,11 @@ pub struct Parameters<'a> {
     /// The revision that the host returns to. Its rules say in which state the services end.
     pub earlier: Option<&'a SideEffects>,
     /// The revision that runs next. What it has a rule for is left to that run.
-    pub successor: Option<&'a Successor>,
+    pub next: Option<&'a NextRevision>,
     /// A full disk ends the attempt before the commands, and a later one continues. Otherwise the files that stay only count as failed.
     pub pauses_on_full_disk: bool,
-    /// An earlier attempt has done everything, but could not record that. Unless a file is restored again, nothing else is repeated.
+    /// An earlier attempt has done everything, but could not record that. If nothing has to be stopped or restored, commands and
+    /// restarts are not repeated.
     pub was_completed: bool,
 }
 
@@ -56,8 +61,8 @@ pub struct History<'a> {
 }
 
 /// The rules of the revision that runs after the revert, as its dry run has found them.
-#[derive(Debug, Default)]
-pub struct Successor {
+#[derive(Clone, Debug, Default)]
+pub struct NextRevision {
     /// The host has never had this revision.
     pub is_new: bool,
     /// The keys of its services.
@@ -74,7 +79,7 @@ pub enum Preparation {
     Build(PathBuf),
 }
 
-/// What follows from the files of a stage. A generation stores it once they are restored.
+/// What follows from the files of a stage. The record of a revision stores it once they are restored, in case of a crash.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Sequel {
@@ -82,7 +87,7 @@ pub struct Sequel {
     pub remains: Vec<Remnant>,
     #[serde(flatten)]
     pub loads: Loads,
-    /// The reverted paths that services watch, except those that are not UTF-8, which JSON cannot hold.
+    /// The changed paths that services watch, except those that are not UTF-8, which JSON cannot hold.
     pub watched: BTreeSet<PathBuf>,
     /// The classes whose files are restored. They trigger the commands to repeat.
     pub classes: BTreeSet<String>,
@@ -92,14 +97,14 @@ pub struct Sequel {
 pub struct Stage {
     pub files: Files,
     pub sequel: Sequel,
-    /// Without the irreversible changes that the successor makes too.
+    /// Its irreversible changes lack those that the next revision makes too.
     pub effects: SideEffects,
     /// Its files have been restored, as far as that was possible.
     pub is_tried: bool,
     pub(super) commands: Vec<Repetition>,
     pub(super) renewal: Renewal,
-    /// What the services that the successor takes over will have to load. They are only drained.
-    pub(super) loads_of_successor: Loads,
+    /// What the services that the next revision takes over will have to load. They are only drained.
+    pub(super) loads_of_next: Loads,
     gaps: Vec<Remnant>,
     is_partial: bool,
 }
@@ -111,20 +116,19 @@ pub struct Plan {
     pub waiting: Vec<(Preparation, Vec<PathBuf>)>,
     /// The state to which each service returns, by its key.
     pub(super) goals: BTreeMap<String, Goal>,
-    /// The same for the services that the successor has a rule for.
+    /// The same for the services that the next revision has a rule for.
     pub taken_over: BTreeMap<String, Goal>,
-    /// The earlier state of the units that systemd has changed along with the services; `None` if the successor takes them over.
-    pub neighbours: Option<Neighbours>,
-    /// The commands that the successor has too. `None` without a successor.
-    pub(super) commands_of_successor: Option<BTreeSet<CommandLine>>,
+    /// The earlier state of the units that systemd has changed along with the services; `None` if the next revision takes them over.
+    pub(super) neighbours: Option<Neighbours>,
+    next: Option<NextRevision>,
     pub(super) pauses_on_full_disk: bool,
     pub(super) was_completed: bool,
     later_edits: LaterEdits,
 }
 
-impl Successor {
+impl NextRevision {
     /// Whether its run would do this too, so that it does not count as left over.
-    pub fn takes_over(&self, remnant: &Remnant) -> bool {
+    fn takes_over(&self, remnant: &Remnant) -> bool {
         match remnant {
             Remnant::Command { line: Some(line), .. } => self.commands.contains(line),
             Remnant::Promise { action, name, .. } => self.promises.contains(&(action.clone(), name.clone())),
@@ -151,12 +155,12 @@ fn select(changes: &mut Vec<NetChange>, is_selected: &dyn Fn(&NetChange) -> bool
     });
 }
 
-/// Takes the changes out of the histories that must wait for a build: a link whose revert would leave the host without a release that it
-/// is meant to have, and the files of the release that runs meanwhile.
+/// Takes the changes out of the histories that must wait for a build. If the host lacks the release that it must return to, a revert of
+/// the link would leave it without any. So the link stays, and so do the files of the release that it leads to.
 fn split_off_waiting(
     paths: &Paths,
     histories: &mut [History<'_>],
-    successor: Option<&Successor>,
+    next: Option<&NextRevision>,
 ) -> Vec<(Preparation, Vec<PathBuf>)> {
     let mut waiting = Vec::new();
     for (link, _) in ReleaseRecords::read(&paths.state()).by_link() {
@@ -165,9 +169,9 @@ fn split_off_waiting(
             .flat_map(|history| &history.changes)
             .rfind(|change| change.path() == link);
         let needs_build = match oldest.map(NetChange::was) {
-            Some(ObjectState::Nothing) => successor.is_some_and(|successor| successor.has_release(&link)),
+            Some(ObjectState::Nothing) => next.is_some_and(|next| next.has_release(&link)),
             Some(ObjectState::Link { target, .. }) => {
-                let is_wanted = successor.is_none_or(|successor| successor.has_release(&link));
+                let is_wanted = next.is_none_or(|next| next.has_release(&link));
                 is_wanted
                     && !link
                         .with_file_name(&*Vec::unescape_bytes(target).to_path_lossy())
@@ -198,7 +202,7 @@ impl Plan {
             later_edits,
             only,
             earlier,
-            successor,
+            next,
             pauses_on_full_disk,
             was_completed,
         } = *parameters;
@@ -209,9 +213,9 @@ impl Plan {
         }
 
         // Only a revision has a policy that could do a preparation.
-        let has_policy = earlier.is_some() || successor.is_some();
+        let has_policy = earlier.is_some() || next.is_some();
         let waiting = if has_policy {
-            split_off_waiting(paths, &mut histories, successor)
+            split_off_waiting(paths, &mut histories, next)
         } else {
             Vec::new()
         };
@@ -219,9 +223,9 @@ impl Plan {
         let effects = histories.iter().map(|history| &history.effects);
         let (taken_over, goals): (BTreeMap<_, _>, _) = goals(effects.clone(), earlier)
             .into_iter()
-            .partition(|(key, _)| successor.is_some_and(|successor| successor.services.contains(key)));
-        let are_neighbours_taken_over = successor.is_some_and(|successor| successor.is_new)
-            && taken_over.values().any(|goal| goal.service.was_acted_on());
+            .partition(|(key, _)| next.is_some_and(|next| next.services.contains(key)));
+        let are_neighbours_taken_over =
+            next.is_some_and(|next| next.is_new) && taken_over.values().any(|goal| goal.service.was_acted_on());
 
         let mut plan = Plan {
             stages: Vec::new(),
@@ -229,7 +233,7 @@ impl Plan {
             goals,
             taken_over,
             neighbours: (!are_neighbours_taken_over).then(|| neighbours(effects)),
-            commands_of_successor: successor.map(|successor| successor.commands.clone()),
+            next: next.cloned(),
             pauses_on_full_disk,
             was_completed,
             later_edits,
@@ -252,8 +256,8 @@ impl Plan {
             sequel,
         } = history;
         commands.extend(effects.commands.iter().map(SavedCommand::repetition));
-        if let Some(successor) = parameters.successor {
-            effects.irreversible.0.retain(|remnant| !successor.takes_over(remnant));
+        if let Some(next) = parameters.next {
+            effects.irreversible.0.retain(|remnant| !next.takes_over(remnant));
         }
 
         let scopes: Vec<_> = self.goals.values().map(|goal| goal.service.spec.scope(paths)).collect();
@@ -272,7 +276,7 @@ impl Plan {
                 watched: changes.iter().map(NetChange::path).filter(is_watched).collect(),
                 ..Sequel::default()
             }),
-            loads_of_successor: Loads::of(paths, &self.taken_over, &effects, &changes),
+            loads_of_next: Loads::of(paths, &self.taken_over, &effects, &changes),
             renewal: ledger
                 .map(|ledger| Renewal::of(&changes, &effects, ledger, built_at))
                 .unwrap_or_default(),
@@ -288,12 +292,34 @@ impl Plan {
         stage
     }
 
+    /// What a next revision that is new to the host takes over of these side effects. Its own revert will have to take that back.
+    pub fn handed_over(&self, mut effects: SideEffects) -> SideEffects {
+        let Some(next) = &self.next else {
+            return SideEffects::default();
+        };
+        effects.services.retain(|key, _| next.services.contains(key));
+        effects.irreversible.0.retain(|remnant| next.takes_over(remnant));
+        effects.repeated.clear();
+        effects.has_triggered_processes = false;
+        if self.neighbours.is_some() {
+            effects.neighbours = Neighbours::default();
+        }
+        effects
+    }
+
+    /// Whether the run of the next revision has this command too, so that the revert need not repeat it.
+    pub(super) fn is_left_to_next(&self, command: &Repetition) -> bool {
+        self.next
+            .as_ref()
+            .is_some_and(|next| next.commands.contains(&CommandLine(command.line.to_string())))
+    }
+
     /// Whether nothing may be restored; see [`LaterEdits::Refuse`].
     pub fn is_refused(&self) -> bool {
         self.later_edits == LaterEdits::Refuse && self.stages.iter().any(|stage| stage.files.staying().next().is_some())
     }
 
-    /// The restored paths that services watch.
+    /// The changed paths that services watch.
     pub(super) fn watched(&self) -> BTreeSet<PathBuf> {
         self.stages
             .iter()
@@ -302,7 +328,7 @@ impl Plan {
             .collect()
     }
 
-    /// The services that the revert must attend to, each with what it has to load. These are the services whose files are restored,
+    /// The services that the revert must attend to, each with what it has to load. These are the services whose files were changed,
     /// and those that a revision has started, stopped or reloaded, because their earlier state must come back.
     pub(super) fn services(&self) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
         self.goals.iter().filter_map(|(key, goal)| {
@@ -318,7 +344,7 @@ impl Plan {
 
     /// Whether a service watches a path that waits for a preparation. Its restart then waits too.
     pub(super) fn awaits_preparation(&self, paths: &Paths, goal: &Goal) -> bool {
-        let has_rule = match self.commands_of_successor {
+        let has_rule = match self.next {
             Some(_) => self.taken_over.contains_key(goal.service.spec.key()),
             None => goal.has_earlier_rule(),
         };
@@ -335,8 +361,7 @@ impl Plan {
     /// A revision may have run a command, such as the checkout of a version, that only a command of the earlier policy takes back.
     /// Until then, the restored files of a service may not work.
     pub(super) fn awaiting_commands(&self) -> BTreeMap<String, ConfigChange> {
-        if self.commands_of_successor.is_some() || !self.stages.iter().any(|stage| stage.effects.needs_earlier_commands)
-        {
+        if self.next.is_some() || !self.stages.iter().any(|stage| stage.effects.needs_earlier_commands) {
             return BTreeMap::new();
         }
 
@@ -354,6 +379,35 @@ impl Plan {
             .collect()
     }
 
+    /// The services whose restart is left to the run that follows, each with what it has to load. One kind waits for a preparation. The other
+    /// awaits commands, and takes no requests meanwhile because it is drained. Any other service is restored at once: the host may need it
+    /// for that run.
+    pub(super) fn deferred(&self, paths: &Paths, drains: &Drains) -> BTreeMap<String, Option<ConfigChange>> {
+        self.services()
+            .filter(|(goal, _)| self.awaits_preparation(paths, goal))
+            .map(|(goal, change)| (goal.service.spec.key().into(), change))
+            .chain(
+                self.awaiting_commands()
+                    .into_iter()
+                    .filter(|(key, _)| drains.has_drained(key))
+                    .map(|(key, change)| (key, Some(change))),
+            )
+            .collect()
+    }
+
+    /// After a full disk: the services that this attempt has given all their files back. That takes the last stage, because the others
+    /// only lead to the files of another withdrawn revision.
+    pub(super) fn complete_services(&self, paths: &Paths) -> impl Iterator<Item = (&Goal, Option<ConfigChange>)> {
+        let last = self.stages.last().filter(|stage| stage.is_tried);
+        self.services().filter(move |(goal, _)| {
+            let scope = goal.service.spec.scope(paths);
+            last.is_some_and(|Stage { files, .. }| {
+                files.restored().any(|change| scope.contains(&change.path()))
+                    && !files.postponed().any(|(path, _)| scope.contains(&path))
+            })
+        })
+    }
+
     /// Whether the revert is complete only after a run of the earlier policy: for a preparation, its `processes` rules or its commands,
     /// or to undrain.
     pub(super) fn needs_run(&self) -> bool {
@@ -365,7 +419,8 @@ impl Plan {
 }
 
 impl Stage {
-    /// Derives from the fates of the files which classes they define, and what is not undone.
+    /// Derives from the fates of the files which classes they define, and what is not undone: first from the forecast, and again from the
+    /// results.
     pub(super) fn derive_sequel(&mut self, paths: &Paths) {
         let effects = &self.effects;
         let mut classes = effects.classes.clone();
@@ -404,6 +459,7 @@ impl Stage {
 
     /// Whether a command must run again, when these classes hold. One that the revert of a service has repeated need not.
     pub(super) fn calls_for(&self, command: &Repetition, classes: &BTreeSet<String>) -> bool {
+        // A command with unknown triggers runs after any change, but not if a partial revert has restored none.
         let has_cause = !self.is_partial || !classes.is_empty();
         has_cause && command.is_triggered(classes) && !self.sequel.loads.repeated.contains(command.line.as_slice())
     }

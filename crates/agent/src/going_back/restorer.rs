@@ -74,7 +74,7 @@ impl<'a> Restorer<'a> {
     }
 
     /// Brings the services and their neighbours to their earlier state, after the files in `reverted` are restored. Fails only if an owed
-    /// reload cannot be recorded; other failures go to `withdrawal`.
+    /// reload cannot be recorded; other failures go to `outcome`.
     pub fn restore_all<'g>(
         &mut self,
         services: impl Iterator<Item = (&'g Goal, Option<ConfigChange>)>,

@@ -137,22 +137,28 @@ impl SideEffects {
         self.services.get(key).is_some_and(Service::was_acted_on)
     }
 
-    /// Whether a revert by these would do and report the same as one by `other`. Files play no part, because they are in the
-    /// journal.
+    /// Whether a revert would still be complete if it had only `other`, because the newer record could not be written.
     pub fn reverts_like(&self, other: &SideEffects) -> bool {
-        let acted_on = |effects: &SideEffects| {
-            effects
-                .services
-                .iter()
-                .filter_map(|(key, service)| Some((key.clone(), service.before?)))
-                .collect::<Vec<_>>()
+        // The journal has the files, from which the classes follow. The rest of what is left out here only saves or adds a reload.
+        let essential = |effects: &SideEffects| {
+            let acted_on = Vec::from_iter(
+                effects
+                    .services
+                    .iter()
+                    .filter_map(|(key, service)| Some((key.clone(), service.before?))),
+            );
+            let rest = SideEffects {
+                services: BTreeMap::new(),
+                repeated: BTreeSet::new(),
+                triggers: BTreeSet::new(),
+                classes: BTreeSet::new(),
+                sources: BTreeMap::new(),
+                needs_earlier_commands: false,
+                ..effects.clone()
+            };
+            (acted_on, rest)
         };
-        acted_on(self) == acted_on(other)
-            && self.neighbours == other.neighbours
-            && self.commands == other.commands
-            && self.has_triggered_processes == other.has_triggered_processes
-            && self.irreversible == other.irreversible
-            && self.secrets == other.secrets
+        essential(self) == essential(other)
     }
 
     /// The classes that changes of these paths have defined, by their names or through `define=`.

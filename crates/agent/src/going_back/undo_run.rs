@@ -1,4 +1,4 @@
-//! `cfagent --undo`: checks every object of a run, and then restores all of them or none.
+//! `cfagent --undo`: checks every object of a run, and restores none unless all of them pass.
 
 use std::io;
 use std::path::PathBuf;

@@ -50,7 +50,7 @@ pub(super) fn add_policy(promised: &mut Promised, query: &Query<'_>, ledger: &Le
         let lines = shellcommands::commands(query, rule)
             .into_iter()
             .map(|(line, _)| CommandLine(line.to_string()));
-        promised.successor.commands.extend(lines);
+        promised.next.commands.extend(lines);
     }
 }
 
@@ -101,7 +101,7 @@ impl AgentRun<'_> {
         match (trial.revision().cloned(), trial.promised.take()) {
             (None, _) => Forecast::CannotFetch,
             (Some(revision), Some(mut promised)) if is_whole => {
-                promised.successor.is_new = way != Way::PreferShortcut;
+                promised.next.is_new = way != Way::PreferShortcut;
                 Forecast::Shortcut(Box::new(Shortcut {
                     revision,
                     promised,

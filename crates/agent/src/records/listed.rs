@@ -53,10 +53,7 @@ pub fn dismiss_leftovers(state: &Path) -> io::Result<Vec<Leftover>> {
     let ledger = Ledger::of(state);
     let former = std::mem::take(&mut ledger.progress().leftovers);
     for Leftover { subject, .. } in &former {
-        ledger
-            .progress()
-            .promised
-            .retain(|promised| promised.subject != *subject);
+        ledger.progress().named_items.retain(|item| item.subject != *subject);
         if let Some(path) = subject.path() {
             ledger.set(&path, None)?;
         }

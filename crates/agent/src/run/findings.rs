@@ -78,12 +78,12 @@ impl Effects<'_> {
         });
     }
 
-    /// Reports work that is still due when the run ends: `reload is pending`. The host is not in sync while its runs do so.
+    /// Reports work that is still due when the run ends: `reload is pending`. A host that owes work is not in sync.
     pub fn owes(&mut self, object: impl Display, what: impl Display) {
         self.found(object, || What::Owed(what.to_string()));
     }
 
-    /// Reports a change on a standby that the node which runs the package has not tried.
+    /// On a standby of a cluster package: reports that a change waits until the node that runs the package has tried it.
     pub fn awaits_owner(&mut self, object: impl Display, why: String) {
         self.found(object, || What::AwaitsOwner(why));
     }
@@ -117,6 +117,7 @@ impl Effects<'_> {
             object: object.to_string(),
             what,
         };
+        // The files of a download are summed up in one line, whose wording differs in a dry run.
         self.report.downloads.are_planned = self.dry;
         self.report.finding(&finding, self.shows_diffs);
     }

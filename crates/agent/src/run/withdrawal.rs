@@ -99,7 +99,7 @@ impl Run<'_> {
             }
         }
 
-        for line in &withdrawal.remains {
+        for line in plan.stages.iter().flat_map(|stage| &stage.sequel.remains) {
             effects
                 .report
                 .say(Level::Silent, format_args!("Would not be undone: {line}"));

@@ -1,7 +1,8 @@
 //! The services of a modular package that have no process of their own: systemd units and health checks.
 //!
-//! The supervisor knows only processes. So after a step of the control script has started such a service, a *watcher* runs in its place,
-//! and exits when the service has failed. Two things keep it from exiting:
+//! `supervisor`, which restarts services and fails the package, knows only processes. So after a step of the control script has started such
+//! a service, a *watcher* runs in its place, and exits when the service has failed. A unit may be a *wrapper*, such as `postgresql.service`,
+//! whose members do the work; they are watched too. Apart from a shutdown of the machine, two things keep the watcher from exiting:
 //!
 //! * In maintenance mode it only records the failure, so that the administrator can repair it by hand.
 //! * While cfagent(8) tries a change on a unit of the package, it *claims* the units. A failure is then ignored: the agent restores them.
@@ -58,9 +59,9 @@ pub(super) struct Observed {
     pub in_maintenance: bool,
     /// The units that were seen with a process.
     had_process: BTreeSet<String>,
-    /// The unit is active, and neither it nor a service behind it has a process.
+    /// The unit is active, and neither it nor a member of it has a process.
     is_empty: bool,
-    /// The unit or a service behind it is starting or stopping.
+    /// The unit or a member of it is starting or stopping.
     is_changing: bool,
 }
 
@@ -181,8 +182,8 @@ impl WatchedService {
         Observed::default().save(&self.state, &self.name);
         if self.health.is_none() {
             units::stop(&self.state, &self.name)?;
-            // The first unit of a start may have started later units as its dependencies. When the start is undone, the script does not
-            // stop those, so stop all permitted units except the ones that come before this one.
+            // This unit may have pulled in later units of the package. If its start is being undone, the control script knows nothing of
+            // those. So all units of the package are stopped here, except the earlier ones, which the script stops itself.
             let is_self = |part: &Part| units::names(std::slice::from_ref(part)) == [&self.name];
             if matches!(self.state.read(), Ok(Some(record)) if record.phase == Phase::Starting) {
                 let earlier = self.parts.split(is_self).next().unwrap_or_default();
@@ -267,7 +268,7 @@ impl WatchedService {
         }
     }
 
-    /// Why the unit, or a service behind it, is down. Updates what is `observed` about their processes.
+    /// Why the unit, or a member of it, is down. Updates what is `observed` about their processes.
     fn unit_failure(&self, observed: &mut Observed) -> Result<Option<String>, SystemctlError> {
         let unit = Unit::show(&self.name)?;
         let members = unit.members()?;

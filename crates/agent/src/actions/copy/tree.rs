@@ -70,7 +70,7 @@ pub(super) fn apply(
 ) -> Result<(), SourceError> {
     let Listing {
         entries,
-        mut unread,
+        unread,
         select,
         read_ahead,
     } = listing;
@@ -93,10 +93,12 @@ pub(super) fn apply(
     if let Some(layers) = &mut layers {
         layers.take(&mut items, unread.iter().chain(&unread_links))?;
         copy.ledger = Some(Rc::clone(&run.effects.ledger));
+        // A link of this host may stand in the place of a directory of the layer, as /lib does.
         copy.followed = layers.links.followed();
         exposure::check(run, &copy, &file_rules, &items, &mut refusals);
     }
-    unread.extend(refuse(run, &copy, &mut items, &refusals));
+    // The purge must leave alone what could not be read or was refused, since the source may have it.
+    let spared = [unread, refuse(run, &copy, &mut items, &refusals)].concat();
 
     // 2. Open the destination.
     let Some(top) = &items.iter().next() else {
@@ -121,7 +123,7 @@ pub(super) fn apply(
         copy.report_missing(run, top, &copy.target_path("".into()));
     }
 
-    // 3. Compare. All records learn of the items before any file is installed.
+    // 3. Compare. The ledger learns of the items before any file is installed.
     notes::take(run, &mut copy, &items)?;
     copy.prefetch(&items);
     let fetches = plan(run, &copy, &items);
@@ -133,13 +135,14 @@ pub(super) fn apply(
             provider.record(run, &copy, &items, has_work)?;
         }
     } else {
-        Provider::of(run, job, false, source.revision()).record(run, &copy, &items, has_work)?;
+        let is_class_dirs = false;
+        Provider::of(run, job, is_class_dirs, source.revision()).record(run, &copy, &items, has_work)?;
     }
 
     // 4. Install what differs, and purge what the source does not have.
     install::install(run, &copy, source, &items, &fetches)?;
     if is_tree && options.purge && !options.only_prerequisites {
-        purge::purge(run, &copy, &items, &unread);
+        purge::purge(run, &copy, &items, &spared);
     }
     Ok(())
 }
@@ -174,7 +177,7 @@ fn refuse(run: &mut Run<'_>, copy: &CopyContext<'_>, items: &mut Items, refusals
             return true;
         };
 
-        // The early pass of a rule reports nothing: the later one checks the item again, when packages and accounts exist.
+        // A part of a rule may run early, before packages and accounts exist. It reports nothing: the whole rule checks the item again.
         if run.effects.part_of(copy.job).is_none() {
             let path = copy.target_path(item.rel);
             run.effects

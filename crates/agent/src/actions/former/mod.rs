@@ -3,7 +3,8 @@
 //! applies" in cfagent.conf(5).
 //!
 //! The search compares two things that the copies of this run have left in the ledger: its entries, which say what any run has installed,
-//! and `Ledger::observed`, which says what this run has provided. Only a new revision makes something former.
+//! and `Ledger::observed`, which says what this run has provided. Something becomes former only by a new revision, or when the host
+//! leaves a class.
 //!
 //! | file | owns |
 //! |---|---|
@@ -27,6 +28,7 @@ use crate::{Action, Level, Run, Work};
 use dsau_policy::Section;
 use possible::Possible;
 
+/// It runs as a part of `copy`, so that the options and messages for that action apply.
 pub static ACTION: Action = Action {
     name: "copy",
     section: Section::Copy,
@@ -79,11 +81,11 @@ fn work(run: &mut Run<'_>, promises: &mut dyn Promises) {
 /// whether nothing is left to do for the next run.
 fn search(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Named>) -> io::Result<bool> {
     let ledger = run.effects.ledger.clone();
-    let mut possible = Possible::read(run, &mut ledger.progress().named);
+    let mut possible = Possible::read(run, &mut ledger.progress().host_classes);
     let former_files = files::find(run, &mut possible)?;
 
     // What earlier runs have named and this one does not is former, unless it may be named again or no longer exists.
-    let mut earlier = ledger.progress().promised.clone();
+    let mut earlier = ledger.progress().named_items.clone();
     earlier.retain(|item| !named::has(current, &item.subject));
     let (may_return, mut former): (Vec<_>, Vec<_>) = earlier
         .into_iter()
@@ -101,11 +103,12 @@ fn search(run: &mut Run<'_>, promises: &mut dyn Promises, current: &BTreeSet<Nam
             progress.leave(subject.clone(), NO_RULE);
         }
     }
-    progress.promised = current.iter().cloned().chain(may_return).chain(former).collect();
+    // The next search compares with all of these. A former one stays among them until it is gone.
+    progress.named_items = current.iter().cloned().chain(may_return).chain(former).collect();
     Ok(!remover.has_pending)
 }
 
-/// Takes off the list what is gone or applies again, and reports the new ones.
+/// Takes off the list what is gone or applies again, and reports what this run has added to it.
 fn update_list(run: &mut Run<'_>, current: &BTreeSet<Named>) {
     let ledger = run.effects.ledger.clone();
     let state = run.query.paths.state();

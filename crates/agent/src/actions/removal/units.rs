@@ -96,7 +96,7 @@ impl Units {
         self.former.get_or_init(|| {
             let progress = run.effects.ledger.progress();
             progress
-                .promised
+                .named_items
                 .iter()
                 .filter_map(|promised| FormerService::of(&run.query, promised))
                 .collect()

@@ -33,10 +33,12 @@ pub struct Progress {
     #[serde(rename = "is_swept")]
     pub is_searched: bool,
     /// The services, packages and accounts that rules have named, including those that are leftovers by now.
-    pub promised: BTreeSet<Named>,
+    #[serde(rename = "promised")]
+    pub named_items: BTreeSet<Named>,
     /// The classes that have at some time been a group or a name of this host. Unlike a class such as `Monday`, such a class does not come
     /// back by itself once it has ceased to hold.
-    pub named: BTreeSet<String>,
+    #[serde(rename = "named")]
+    pub host_classes: BTreeSet<String>,
     pub leftovers: Vec<Leftover>,
     /// The roles that have run on this host, and that it has not lost since.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

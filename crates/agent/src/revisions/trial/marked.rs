@@ -46,6 +46,8 @@ pub(super) struct Marked<'g> {
     pub generations: Vec<(Generation, Record)>,
     /// The record of the generation that the host returns to, if there is one.
     pub earlier: Option<Record>,
+    /// This is for a preview.
+    pub is_dry: bool,
 }
 
 /// Saves the ledgers, which say what copies have installed, in the directory of a new generation. A ledger file is only ever replaced,
@@ -102,6 +104,7 @@ impl<'g> Marked<'g> {
                 .collect(),
             store,
             stack,
+            is_dry: false,
         }
     }
 
@@ -128,12 +131,15 @@ impl<'g> Marked<'g> {
 
     fn history<'l>(&self, generation: &Generation, record: &Record, ledger: &'l Ledger, undo: &Undo) -> History<'l> {
         let changes = match record.reverted {
-            Some(_) => Vec::new(),
-            None => self.store.net_changes(generation, undo),
+            Some(_) => Ok(Vec::new()),
+            None => self.store.journal(generation).net_changes(undo),
         };
+        if changes.is_err() && !self.is_dry {
+            self.store.set_incomplete(Some(generation));
+        }
 
         let mut gaps = Vec::new();
-        if self.store.is_incomplete(generation) {
+        if changes.is_err() || self.store.is_incomplete(generation) {
             let number = generation.number;
             gaps.push(format!(
                 "what revision {number} added may remain: its journal is missing or incomplete"
@@ -146,7 +152,7 @@ impl<'g> Marked<'g> {
         // The record is written after the last command, so the time of its directory is the end of the last build.
         let written = self.store.dir_of(generation).metadata();
         History {
-            changes,
+            changes: changes.unwrap_or_default(),
             effects: record.effects.clone(),
             commands: Vec::new(),
             gaps: gaps.into_iter().map(Remnant::Other).collect(),

@@ -220,8 +220,8 @@ impl Trial {
             self.failures.push((promise, title()));
         }
         if let Some(promised) = &mut self.promised {
-            promised.successor.promises.insert((end.action.into(), end.name.into()));
-            promised.successor.commands.extend(end.command_line.clone());
+            promised.next.promises.insert((end.action.into(), end.name.into()));
+            promised.next.commands.extend(end.command_line.clone());
             promised.has_failed_copy |= has_failed && end.action == "copy";
         }
 

@@ -281,7 +281,7 @@ impl Trial {
     /// The rules of a service hold on this host.
     pub fn note_service(&mut self, spec: &Spec) {
         if let Some(promised) = &mut self.promised {
-            promised.successor.services.insert(spec.key().into());
+            promised.next.services.insert(spec.key().into());
         }
         if let Some(open) = &mut self.open {
             open.watch(spec.clone()).applies = true;

@@ -20,7 +20,7 @@ use super::stack::{Generation, Generations, generation_of};
 use super::state::State;
 use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
-use crate::going_back::{History, Parameters, Plan, Successor, is_shown};
+use crate::going_back::{History, NextRevision, Parameters, Plan, is_shown};
 use crate::records::ledger::{Copied, Ledger};
 use crate::records::leftovers;
 use crate::records::rewrites::Rewrites;
@@ -31,7 +31,7 @@ use dsau_transfer::fsx::Revision;
 /// What the rules of a dry run have promised.
 #[derive(Debug, Default)]
 pub struct Promised {
-    pub successor: Successor,
+    pub next: NextRevision,
     /// The paths that copies provide.
     pub copies: HashSet<PathBuf>,
     pub has_failed_copy: bool,
@@ -125,7 +125,7 @@ pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
         .rev()
         .filter(|generation| generation.is_reverting());
     let histories = marked.map(|generation| History {
-        changes: generations.net_changes(generation, undo),
+        changes: generations.journal(generation).net_changes(undo).unwrap_or_default(),
         ..History::default()
     });
     let parameters = Parameters {
@@ -146,7 +146,10 @@ pub fn preview(
     let generations = Generations::of(&paths.state());
     let mut stack = generations.peek();
     stack.mark(withdrawn, served);
-    let marked = Marked::of(&generations, stack);
+    let marked = Marked {
+        is_dry: true,
+        ..Marked::of(&generations, stack)
+    };
 
     let undo = Undo::default();
     let plan = match shortcut {
@@ -210,7 +213,7 @@ impl Shortcut {
     fn plan(&self, paths: &Paths, undo: &Undo, marked: &Marked<'_>) -> Plan {
         let parameters = Parameters {
             only: Some(&|change| is_shown(paths, change) && !self.spares(change)),
-            successor: Some(&self.promised.successor),
+            next: Some(&self.promised.next),
             ..Parameters::default()
         };
         marked.plan(paths, undo, parameters)
@@ -218,7 +221,7 @@ impl Shortcut {
 
     /// Whether the host has had the revision: it is the generation below the withdrawn ones.
     pub fn is_known(&self) -> bool {
-        !self.promised.successor.is_new
+        !self.promised.next.is_new
     }
 
     /// Takes the shortcut. After an error or a crash the next run begins again, because the generations stay withdrawn until the end.
@@ -308,18 +311,12 @@ impl Shortcut {
             mut stack,
             generations,
             earlier,
+            ..
         } = marked;
-        let successor = &self.promised.successor;
-        let first = earlier.unwrap_or_default().successor();
-        for (index, (generation, Record { mut effects, .. })) in generations.into_iter().enumerate() {
-            effects.services.retain(|key, _| successor.services.contains(key));
-            effects.irreversible.0.retain(|remnant| successor.takes_over(remnant));
-            effects.repeated.clear();
-            effects.has_triggered_processes = false;
-            if plan.neighbours.is_some() {
-                effects.neighbours = Default::default();
-            }
 
+        let first = earlier.unwrap_or_default().successor();
+        for (index, (generation, Record { effects, .. })) in generations.into_iter().enumerate() {
+            let effects = plan.handed_over(effects);
             let objection = (index == 0).then_some(Objection::Interrupted);
             store.save_record(
                 &generation,

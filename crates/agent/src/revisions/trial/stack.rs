@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Objection, Record};
 use super::state::{Event, State};
-use crate::changes::undo::{Journal, NetChange, Scope, Undo};
+use crate::changes::undo::{Journal, Scope};
 use crate::services::ConfigChange;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::files::{GENERATION, STACK};
@@ -244,14 +244,6 @@ impl Generations {
 
     pub fn journal(&self, generation: &Generation) -> Journal {
         Journal::new(self.dir_of(generation), Scope::Everything)
-    }
-
-    /// What a generation has changed. If its journal cannot be read, there are no changes, and the generation is marked as incomplete.
-    pub fn net_changes(&self, generation: &Generation, undo: &Undo) -> Vec<NetChange> {
-        self.journal(generation)
-            .net_changes(undo)
-            .inspect_err(|_| self.set_incomplete(Some(generation)))
-            .unwrap_or_default()
     }
 
     /// Reads the record of a generation. A damaged record counts as an empty one, and marks the generation as incomplete. A missing one

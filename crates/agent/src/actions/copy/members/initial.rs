@@ -1,5 +1,5 @@
 //! The *initial members* of a download: the files that its key `initial` names, such as a first database. Each is installed once, and then
-//! belongs to the application. Neither the ledger nor a journal has them, so no later release and no revert replaces or removes one.
+//! belongs to the application. Neither the ledger nor a journal has them, so no later version and no revert replaces or removes one.
 //!
 //! This has two steps around the ordinary copy. [`Initial::take`] removes them from the listings, so that the copy does not see them.
 //! [`Initial::install`] follows the copy, which has made their directories. A download with a rule in `releases:` does not come here.
@@ -80,14 +80,14 @@ impl Initial {
             let had = MemberRecords::read(&run.query.paths.state()).initial;
             let mut new = Vec::new();
             for member in &download.members {
-                // An earlier release may have had it as an ordinary member.
+                // An earlier version may have had it as an ordinary member.
                 run.effects.ledger.set(&download.path_of(member), None)?;
                 if download.is_fresh || !had.contains(&download.key_of(member)) {
                     new.push(member);
                 }
             }
 
-            // A service that has rejected the release keeps its directories from being made.
+            // If a service has rejected this version of the download, the copy has held it back, and has not made the directories.
             let to = &download.to;
             if new.is_empty() || run.effects.awaits_held(to) || run.effects.state.services.has_held_below(to) {
                 continue;
