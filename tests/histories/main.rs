@@ -9,7 +9,7 @@
 //! | `world` | taking a step, and observing the hosts |
 //! | `laws` | judging the step |
 //! | `search` | many histories side by side; shrinking |
-//! | `releases` | single cases of built releases and downloads, on the same machines |
+//! | `releases`, `records` | single cases of built releases, downloads and damaged records, on the same machines |
 //!
 //! A failure prints a history. `DSAU_HISTORY='push:bad-download rollback' cargo test --test histories -- --nocapture known`
 //! runs it alone, and shows its steps. `DSAU_STEPS` limits the search of pairs to some steps, and `DSAU_SAMPLE=N` any exhaustive
@@ -17,6 +17,7 @@
 
 mod laws;
 mod namespace;
+mod records;
 mod releases;
 mod search;
 mod site;

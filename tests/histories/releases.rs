@@ -14,11 +14,11 @@ const SERVICE: &str = "services: any:: crm watch=/opt/crm watch=/srv/crm onchang
 const BUILT: &str = "releases: any:: /opt/crm build=\"/srv/bin/step compile crm\" shared=uploads";
 const MIGRATE: &str = "migrate=\"/srv/bin/step migrate crm\"";
 
-struct Case {
-    site: SnapshotSite,
+pub struct Case {
+    pub site: SnapshotSite,
 }
 
-fn with_site(test: impl FnOnce(&mut Case)) {
+pub fn with_site(test: impl FnOnce(&mut Case)) {
     namespace::run(|| {
         let site = SnapshotSite::new(&Tree::initial());
         site.remove("master_files/all/opt/shop.cfdownload");
@@ -38,12 +38,12 @@ impl Case {
         self.site.write("master_files/all/opt/crm.cfdownload", text.trim_end());
     }
 
-    fn cfrun(&self, args: &[&str]) -> Output {
+    pub fn cfrun(&self, args: &[&str]) -> Output {
         self.site.on_master("cfrun", &[&["--exit-status"], args].concat())
     }
 
     #[track_caller]
-    fn push(&self, args: &[&str]) -> String {
+    pub fn push(&self, args: &[&str]) -> String {
         let output = self.cfrun(args);
         assert_eq!(output.status, 0, "{}", output.text);
         output.text
@@ -60,7 +60,7 @@ impl Case {
     }
 
     #[track_caller]
-    fn on(&self, host: usize, line: &str) -> String {
+    pub fn on(&self, host: usize, line: &str) -> String {
         let output = self.site.shell(host, line);
         assert_eq!(output.status, 0, "{line}: {}", output.text);
         output.text.trim_end().into()
@@ -82,7 +82,7 @@ impl Case {
         self.site.loaded(host, "crm").unwrap()["/opt/crm/version"].clone()
     }
 
-    fn leftovers(&self) -> String {
+    pub fn leftovers(&self) -> String {
         self.site.cfagent(0, &["--leftovers"]).text
     }
 }
@@ -609,39 +609,5 @@ fn damaged_records_stop_the_releases_until_they_are_dismissed() {
         case.site.cfagent(0, &["--dismiss"]);
         case.push(&["--batch", "1"]);
         assert_eq!(case.loaded(0), "v2");
-    });
-}
-
-/// The rule of `transfer/state/files`, for each file that a host with services, secrets and releases has.
-#[test]
-fn damaged_state_file_is_named_by_the_next_push() {
-    with_site(|case| {
-        case.site.write_tree(&Tree::initial());
-        case.push(&[]);
-        case.site.write("master_files/all/srv/shop/conf", "v1");
-        case.push(&[]);
-        let state = case.site.on_host(0, "/var/opt/dsau/cfengine/state");
-        let listed = case.on(0, &format!("grep -rl '^dsau-state 1 ' {}", state.display()));
-        // The records of revisions go with the stack that names them, and the unsynced version of a file is ignored if it is damaged.
-        let files = Vec::from_iter(listed.lines().filter(|path| {
-            (!path.contains("/revisions/") || path.ends_with("/stack")) && !path.ends_with(".unsynced")
-        }));
-        assert!(files.len() > 10, "{listed}");
-
-        for file in &files {
-            fs::write(file, "dsau-state 1 x\n{}").unwrap();
-        }
-        case.site.write("master_files/all/srv/shop/conf", "v2");
-        let output = case.cfrun(&[]).text;
-        let is_silent = |file: &&&str| {
-            fs::read(file).ok().is_none_or(|now| now != b"dsau-state 1 x\n{}")
-                && !output.contains(&format!("{file} is damaged"))
-        };
-        assert_eq!(
-            Vec::from_iter(files.iter().filter(is_silent)),
-            [] as [&&str; 0],
-            "{output}"
-        );
-        assert!(output.matches(" is damaged (").count() >= 10, "{output}");
     });
 }

@@ -263,6 +263,39 @@ fn rollback_restores_the_units_around_a_service() {
 }
 
 #[test]
+fn rollback_on_a_late_host_leaves_its_key_files_alone() {
+    let Some(lab) = master_and_machine() else { return };
+    let master = "/var/opt/dsau/cfengine_master";
+    let key = |number: u8| format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA{number:0>42}");
+    let file = "/home/ann/.ssh/authorized_keys";
+    lab.ok(
+        "client1",
+        &format!(
+            "useradd -m -p '*' ann && echo {} | install -D -o ann /dev/stdin {file}",
+            key(1)
+        ),
+    );
+
+    let rule = format!("users: any:: ann sshkey=\"{}\" purgekeys=true", key(2));
+    lab.ok(
+        "master",
+        &format!("csync_wizard --quick && echo '{rule}' >>{master}/inputs/cf.main && cfrun"),
+    );
+    lab.ok(
+        "master",
+        &format!("echo two | install -D -m 644 /dev/stdin {master}/master_files/all/etc/two && cfrun"),
+    );
+    lab.ok("master", "csync_wizard --install client1");
+    let state = || lab.ok("client1", &format!("stat -c '%i %z' {file}; cat {file}"));
+    let before = state();
+    assert!(before.contains(&key(2)) && !before.contains(&key(1)), "{before}");
+
+    let output = lab.ok("master", "cfrun --exit-status --rollback 2");
+    lab.ok("client1", "test ! -e /etc/two");
+    assert_eq!(state(), before, "{output}");
+}
+
+#[test]
 fn revert_starts_the_unit_that_a_conflict_has_stopped() {
     let Some(lab) = Lab::of(&["host:systemd"]) else { return };
     let unit = |line: &str, program: &str| {

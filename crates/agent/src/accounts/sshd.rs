@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
-use super::Host;
 use super::database::{self, Account, Identity};
 use super::sshd_config::{self, Config, Line};
-use super::sshd_daemon;
 use super::sshd_reload::{self, Loaded};
+use super::{Host, sshd_daemon};
 use crate::BytesPath;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_transfer::fsx::{Place, make_dir};
@@ -149,10 +148,23 @@ impl Sshd {
 
     /// The files of all `RevokedKeys` lines.
     pub fn revocations(&self) -> Vec<PathBuf> {
+        self.absolute_paths("revokedkeys")
+    }
+
+    /// The files outside of home directories that name the principals of certificates, with `*` for the name of an account.
+    pub fn principals(&self) -> Vec<PathBuf> {
+        let pattern = |path: PathBuf| path.to_string_lossy().replace("%u", "*").replace("%U", "*").into();
+        self.absolute_paths("authorizedprincipalsfile")
+            .into_iter()
+            .map(pattern)
+            .collect()
+    }
+
+    fn absolute_paths(&self, keyword: &str) -> Vec<PathBuf> {
         self.config
             .lines
             .iter()
-            .filter(|line| line.keyword == "revokedkeys")
+            .filter(|line| line.keyword == keyword)
             .flat_map(|line| &line.words)
             .map(|word| word.as_path().to_path_buf())
             .filter(|path| path.is_absolute())

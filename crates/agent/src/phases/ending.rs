@@ -173,7 +173,8 @@ impl AgentRun<'_> {
                 // If this fails, the next run reports the file again.
                 let _ = Store::rename_damaged(&mut damage);
             }
-            parts.report.error(damage);
+            parts.report.error(&damage);
+            parts.state.found.damaged.push(damage);
         }
     }
 }

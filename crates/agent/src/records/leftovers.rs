@@ -121,7 +121,8 @@ impl Leftover {
     }
 }
 
-/// What rollbacks have not undone, the oldest first.
+/// What rollbacks have not undone, and the damaged state files that were set aside, the oldest first. Unlike the ledger, this list is not
+/// restored by a further rollback.
 pub fn not_undone(state: &Path) -> Vec<Leftover> {
     Store::load(&state.join(NOT_UNDONE))
 }
@@ -132,11 +133,15 @@ fn update(state: &Path, change: impl FnOnce(&mut Vec<Leftover>)) -> io::Result<(
 
 /// Adds what a withdrawal has left.
 pub fn add_not_undone(state: &Path, remains: &[Remnant]) -> io::Result<()> {
-    if remains.is_empty() {
+    add(state, remains.iter().map(Leftover::not_undone).collect())
+}
+
+pub(super) fn add(state: &Path, leftovers: Vec<Leftover>) -> io::Result<()> {
+    if leftovers.is_empty() {
         return Ok(());
     }
     update(state, |all| {
-        for new in remains.iter().map(Leftover::not_undone) {
+        for new in leftovers {
             all.retain(|old| old.text != new.text);
             all.push(new);
         }

@@ -6,10 +6,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::ledger::Ledger;
-use super::leftovers::{self, Leftover};
+use super::leftovers::{self, Leftover, Subject};
 use super::releases::ReleaseRecords;
 use super::rewrites::{self, Rewrites};
 use super::roles::RoleRecords;
+use dsau_transfer::state::DamagedFile;
 
 /// What a run has found. A part that it has not examined is `None`, and the stored lines then apply.
 #[derive(Debug, Default)]
@@ -21,9 +22,21 @@ pub struct Found {
     pub rewritten: BTreeSet<PathBuf>,
     /// The new lines about roles.
     pub of_roles: BTreeSet<String>,
+    pub damaged: Vec<DamagedFile>,
 }
 
 pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
+    // A damaged state file is listed for as long as it exists, so that the master shows it too. A run finds one that stays again.
+    let mut damaged = Vec::new();
+    for damage in &found.damaged {
+        let why = format!("it is damaged; {}", damage.consequence().unwrap_or(&damage.why));
+        let leftover = Leftover {
+            is_new: true,
+            ..Leftover::behind(Subject::file(damage.set_aside.as_ref().unwrap_or(&damage.file)), &why)
+        };
+        damaged.push(leftover);
+    }
+
     let former = || {
         [
             Ledger::of(state).progress().leftovers.clone(),
@@ -31,7 +44,7 @@ pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
         ]
         .concat()
     };
-    [
+    let all = [
         found.former.unwrap_or_else(former),
         Rewrites::read(state).leftovers(&found.rewritten),
         RoleRecords::read(state).leftovers(&found.of_roles),
@@ -39,7 +52,15 @@ pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
             .of_releases
             .unwrap_or_else(|| ReleaseRecords::read(state).leftovers(&BTreeSet::new())),
     ]
-    .concat()
+    .concat();
+
+    let set_aside = damaged
+        .iter()
+        .zip(&found.damaged)
+        .filter(|(_, damage)| damage.set_aside.is_some());
+    // On a full disk, only the report of this run has them.
+    let _ = leftovers::add(state, set_aside.map(|(leftover, _)| leftover.clone()).collect());
+    [all, damaged].concat()
 }
 
 /// The list as the last run has left it.

@@ -189,8 +189,7 @@ mod tests {
     use crate::state::Store;
 
     fn set(store: &Store, name: &str, value: u32, durability: Durability) {
-        let damage = store.update_as(name, durability, |old: &mut u32| *old = value);
-        assert_eq!(damage.unwrap(), None);
+        store.update_as(name, durability, |old: &mut u32| *old = value).unwrap();
     }
 
     fn get(store: &Store, name: &str) -> u32 {

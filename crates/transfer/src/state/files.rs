@@ -144,6 +144,11 @@ pub struct DamagedFile {
 }
 
 impl DamagedFile {
+    /// What is lost with it, if the table says so.
+    pub fn consequence(&self) -> Option<&'static str> {
+        Some(row_of(&self.file)?.consequence)
+    }
+
     /// Whether a run renames the file once it has reported it.
     pub fn is_due_to_be_set_aside(&self) -> bool {
         self.set_aside.is_none() && row_of(&self.file).is_some_and(|file| file.damaged == Damaged::SetAside)
@@ -156,7 +161,8 @@ impl fmt::Display for DamagedFile {
         if let Some(place) = &self.set_aside {
             write!(f, "; renamed it to {} and started a new one", place.display())?;
         }
-        row_of(&self.file).map_or(Ok(()), |file| write!(f, "; {}", file.consequence))
+        self.consequence()
+            .map_or(Ok(()), |consequence| write!(f, "; {consequence}"))
     }
 }
 

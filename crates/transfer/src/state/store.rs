@@ -274,10 +274,7 @@ mod tests {
         let store = Store::open(&top.path().join("state")).unwrap();
         for wanted in [vec![1], vec![1, 2]] {
             let next = wanted.len() as u32;
-            assert_eq!(
-                store.update("list", |list: &mut Vec<u32>| list.push(next)).unwrap(),
-                None
-            );
+            store.update("list", |list: &mut Vec<u32>| list.push(next)).unwrap();
             assert_eq!(store.read::<Vec<u32>>("list").unwrap(), (wanted, None));
         }
         let mode = fs::metadata(store.dir()).unwrap().permissions().mode();

@@ -66,6 +66,58 @@ fn removed_list_returns_without_its_revoked_keys() {
 }
 
 #[test]
+fn link_to_another_list_stays() {
+    let client = client_with(&[]);
+    client.file("v1", &(key(1) + &key(2)), 0o644);
+    client.file("v2", &key(1), 0o644);
+    let link = |target: &str| {
+        policy(
+            &client,
+            &format!("{COPY}\n{SERVICE}\nlinks: any:: W/etc/keys ->! W/{target}"),
+        )
+    };
+    link("v1");
+    assert_ran(&run(&client), 0, "Reloaded");
+
+    link("v2");
+    client.file("golden/a.conf", "typo\n", 0o644);
+    assert_ran(&run(&client), 1, "reverted W/etc/a.conf\n");
+    assert_eq!(client.read("etc/keys"), key(1));
+}
+
+#[test]
+fn principals_that_sshd_names_stay() {
+    let client = client_with(&[("ann.principals", "ann\nbob\n")]);
+    let line = format!("AuthorizedPrincipalsFile {}/etc/%u.principals\n", client.w().display());
+    fs::create_dir_all(client.root().join("etc/ssh")).unwrap();
+    fs::write(client.root().join("etc/ssh/sshd_config"), line).unwrap();
+    policy(
+        &client,
+        &format!("{COPY}\n{SERVICE}\n sshd optional=true state=stopped action=warn"),
+    );
+
+    client.file("golden/ann.principals", "ann\n", 0o644);
+    client.file("golden/a.conf", "typo\n", 0o644);
+    assert_ran(&run(&client), 1, "reverted W/etc/a.conf\n");
+    assert_eq!(client.read("etc/ann.principals"), "ann\n");
+}
+
+#[test]
+fn filtered_list_is_removed_with_the_next_good_revision() {
+    let client = staged(SERVICE);
+    golden(&client, "master_files/all/keys", Some(&key(1)));
+    push(&client, None, || assert_ran(&run(&client), 0, "Reloaded"));
+    golden(&client, "master_files/all/keys", None);
+    golden(&client, "master_files/all/a.conf", Some("typo\n"));
+    push(&client, None, || assert_ran(&run(&client), 1, "W/etc/keys"));
+    assert_eq!(client.read("etc/keys"), "");
+
+    golden(&client, "master_files/all/a.conf", Some("new\n"));
+    push(&client, None, || assert_ran(&run(&client), 0, "Reloaded"));
+    assert!(!client.w().join("etc/keys").exists());
+}
+
+#[test]
 fn other_files_with_keys_are_reverted() {
     let settings = |number| format!("port 22\nlog yes\n{}", key(number));
     let client = client_with(&[("id", "first\n"), ("id.pub", &key(1)), ("settings", &settings(1))]);

@@ -1,6 +1,8 @@
 //! Brings every place where sshd finds the keys of an account in line with a rule.
 
+use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 use std::rc::Rc;
 
 use super::authorized_keys::Keys;
@@ -11,6 +13,7 @@ use crate::accounts::key_sources::{self, Files};
 use crate::accounts::sshd::{self, Settings, Sshd};
 use crate::accounts::sshd_reload::Loaded;
 use crate::reporting::diff;
+use bstr::ByteSlice;
 
 impl User<'_, '_> {
     fn sshd(&mut self) -> &mut Sshd {
@@ -112,6 +115,7 @@ impl User<'_, '_> {
         let old = file.existing().map_err(&failed)?;
         let content = old.as_ref().map_or(&[][..], |old| &old.content);
         let merged = keys.merge(content, grants);
+        self.note_for_shortcut(&file.path, keys, grants, &merged.content);
         let differs = merged.added + merged.removed > 0;
         let has_bad_mode = grants && old.as_ref().is_some_and(|old| file.has_bad_mode(old, strict_modes));
         let directory_mode = if grants {
@@ -140,6 +144,26 @@ impl User<'_, '_> {
             self.converge_labels(file).map_err(&failed)?;
         }
         Ok((merged.added, merged.removed))
+    }
+
+    /// In the dry run before a shortcut: notes a file that gets the same keys, `merged`, whether or not it is reverted first. Its revert would
+    /// only bring back keys from before dsau for a moment, and take the present ones away.
+    fn note_for_shortcut(&mut self, path: &Path, keys: &Keys, grants: bool, merged: &[u8]) {
+        let effects = &mut self.run.effects;
+        let Some(promised) = &mut effects.state.trial.promised else {
+            return;
+        };
+        let reverted = match effects.files.node(path) {
+            Ok(None) => Some(Vec::new()),
+            _ => effects.files.planned_content(path),
+        };
+
+        let lines = |content: &[u8]| BTreeSet::from_iter(content.lines().map(<[u8]>::to_vec));
+        if !self.warns
+            && reverted.is_some_and(|reverted| lines(&keys.merge(&reverted, grants).content) == lines(merged))
+        {
+            promised.key_files.insert(path.into());
+        }
     }
 
     fn converge_labels(&mut self, file: &KeyFile<'_>) -> std::io::Result<()> {

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use bstr::{BString, ByteSlice};
+use bstr::{BString, ByteSlice, ByteVec};
 
 use crate::accounts::key::{Key, is_comment};
 use crate::changes::undo::{NetChange, ObjectState, Scope};
@@ -48,9 +48,14 @@ fn keys_in(file: Option<File>) -> BTreeSet<BString> {
     }
 }
 
+/// Follows links, and opens only a regular file.
+fn open_file(path: &Path) -> Option<File> {
+    let path = path.canonicalize().ok().filter(|path| path.is_file())?;
+    at::open_plain(&path).ok()
+}
+
 fn present_keys(change: &NetChange) -> BTreeSet<BString> {
-    let path = change.location();
-    keys_in(path.is_file().then(|| at::open_plain(&path).ok()).flatten())
+    keys_in(open_file(&change.location()))
 }
 
 /// Whether a change concerns the public half of a key pair, which must go back together with its private half.
@@ -63,14 +68,23 @@ fn is_of_key_pair(change: &NetChange, all: &[NetChange]) -> bool {
     private.is_some_and(|private| private.is_file() || all.iter().any(|other| other.path() == private))
 }
 
-/// The files that exist before and after these changes, with other keys.
+/// The files, and links to files, that exist before and after these changes, with other keys.
 pub(super) fn edited(changes: &[NetChange]) -> Vec<PathBuf> {
+    let has_other_keys = |change: &&NetChange| {
+        let path = change.location();
+        let old = match change.was() {
+            ObjectState::File(_) if !change.is_of_permissions() => change.old_content(),
+            ObjectState::Link { target, .. } => {
+                open_file(&path.with_file_name(&*Vec::unescape_bytes(target).to_path_lossy()))
+            }
+            _ => None,
+        };
+        old.is_some() && path.is_file() && keys_in(old) != present_keys(change)
+    };
     changes
         .iter()
-        .filter(|change| {
-            matches!(change.was(), ObjectState::File(_)) && !change.is_of_permissions() && change.location().is_file()
-        })
-        .filter(|change| keys_in(change.old_content()) != present_keys(change) && !is_of_key_pair(change, changes))
+        .filter(has_other_keys)
+        .filter(|change| !is_of_key_pair(change, changes))
         .map(NetChange::location)
         .collect()
 }

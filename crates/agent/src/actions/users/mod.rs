@@ -38,6 +38,7 @@ use crate::accounts::database::Database;
 use crate::accounts::sshd::Sshd;
 use crate::accounts::{Applied, Expected, Host, Inputs, UserError};
 use crate::action::Promises;
+use crate::changes::undo::expand;
 use crate::reporting::event::ChangeKind;
 use crate::reporting::report::RuleSwitches;
 use crate::services::key_of_name;
@@ -212,8 +213,16 @@ pub fn note_sshd(run: &mut Run<'_>) {
     let is_sshd = |rule: &Rc<Rule>| rule.promiser.to_str().ok().and_then(key_of_name) == Some("sshd");
     if !run.query.rules(Section::Users).is_empty() || run.query.rules(Section::Services).iter().any(is_sshd) {
         // Reading the settings records them.
-        let lists = Sshd::new(host(run)).revocations();
-        managed_files::note_revocations(run, lists);
+        let sshd = Sshd::new(host(run));
+        managed_files::note_revocations(run, sshd.revocations());
+        for file in sshd
+            .principals()
+            .iter()
+            .flat_map(|pattern| expand(pattern))
+            .filter(|file| file.is_file())
+        {
+            managed_files::note_key_file(run, &file);
+        }
     }
 }
 

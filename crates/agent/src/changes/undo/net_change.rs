@@ -291,6 +291,13 @@ impl Journal {
         let logs = self.logs(undo)?;
         let packaged = PackagedFiles::since(&logs);
         for mut log in logs {
+            if log.is_emptied()? {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "a log of the journal has lost its entries",
+                ));
+            }
+
             let changes = std::mem::take(&mut log.record.changes);
             let log = Rc::new(log);
             for change in changes {

@@ -72,6 +72,11 @@ impl Restore {
         self.record.changes.iter().rev()
     }
 
+    /// Whether the log has no entry although its run has ended. A log is begun only for a change, so it has been cut off since.
+    pub(super) fn is_emptied(&self) -> io::Result<bool> {
+        Ok(self.record.changes.is_empty() && self.dir.look(super::store::SUM.into())?.is_some())
+    }
+
     /// The old content of a file, where it was saved.
     pub(super) fn old_content(&self, change: &ObjectChange) -> Option<std::fs::File> {
         let OldContent::Content(number) = change.keep else {

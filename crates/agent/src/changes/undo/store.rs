@@ -13,7 +13,7 @@ use dsau_transfer::state::Durability;
 
 const FOLDER: &str = "undo";
 /// Holds the bytes that a run saved; written at its end.
-const SUM: &str = "bytes";
+pub(super) const SUM: &str = "bytes";
 /// Runs that are kept at most.
 const MAX_RUNS: usize = 200;
 

@@ -255,8 +255,10 @@ impl Trial {
             let is_command = end.command_line.is_some();
             open.record.effects.needs_earlier_commands |= is_command && (is_new || end.needs_policy);
             open.record.effects.has_triggered_processes |= is_triggered && end.action == "processes";
-            // A triggered command that the earlier revision has too, such as a reload, is undone by running it again.
-            let is_repeatable = is_command && is_triggered && !is_new;
+            // A command that the earlier revision has too is undone by running it again, as a reload is. If no change has triggered it, it
+            // is no effect of the revision at all, unless it names a changed file or has newly failed.
+            let is_repeatable =
+                is_command && !is_new && (is_triggered || (objection.is_none() && !open.has_changed_input(end)));
             if !is_repeatable {
                 open.note_irreversible(end.remnant());
             }

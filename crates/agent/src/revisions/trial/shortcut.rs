@@ -34,6 +34,8 @@ pub struct Promised {
     pub next: NextRevision,
     /// The paths that copies provide.
     pub copies: HashSet<PathBuf>,
+    /// The files of ssh keys that the rules of accounts complete as they are.
+    pub key_files: HashSet<PathBuf>,
     pub has_failed_copy: bool,
 }
 
@@ -187,6 +189,9 @@ impl Shortcut {
     /// Whether a change stays, because the revision makes the object as it is now, or replaces it as a whole.
     fn spares(&self, change: &NetChange) -> bool {
         let path = change.path();
+        if self.promised.key_files.contains(&path) {
+            return true;
+        }
         // After a failed copy the dry run does not show what the revision provides, so no copied file is reverted.
         if self.promised.has_failed_copy && self.ledger.get(&path).is_ok_and(|entry| entry.is_some()) {
             return true;

@@ -317,6 +317,14 @@ impl Promise<'_, '_> {
             effects.changed(path.display(), ChangeKind::Reverted, "");
         }
 
+        // A list that has come back without its revoked keys is still a copy's to remove, and no edit of the host.
+        for change in files.restored() {
+            if let (Some(content), Ok(Some(mut entry))) = (&change.new_content, effects.ledger.get(&change.path())) {
+                entry.note(false, Some(*blake3::hash(content).as_bytes()));
+                let _ = effects.ledger.set(&change.path(), Some(entry));
+            }
+        }
+
         let failures = files.failures();
         for (path, cause) in &failures {
             effects.report.error(format_args!(
