@@ -55,7 +55,7 @@ fn rollback_lists_only_the_commands_of_its_revision() {
         case.site.write("master_files/all/srv/motd", "v1");
         case.push(&[]);
 
-        let output = case.push(&["--rollback"]);
+        let output = case.push(&["--rollback", "--changes"]);
         let listed = Vec::from_iter(
             output
                 .lines()
@@ -68,7 +68,7 @@ fn rollback_lists_only_the_commands_of_its_revision() {
 #[test]
 fn emptied_journal_is_not_taken_for_one_without_changes() {
     with_site(|case| {
-        case.site.write("inputs/cf.main", "");
+        case.site.write("inputs/cf.main", "control:");
         case.push(&[]);
         case.site.write("master_files/all/srv/added", "v1");
         case.push(&[]);

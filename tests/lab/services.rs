@@ -264,7 +264,7 @@ fn rollback_restores_the_units_around_a_service() {
 
 #[test]
 fn rollback_on_a_late_host_leaves_its_key_files_alone() {
-    let Some(lab) = master_and_machine() else { return };
+    let Some(lab) = Lab::trusted(3) else { return };
     let master = "/var/opt/dsau/cfengine_master";
     let key = |number: u8| format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA{number:0>42}");
     let file = "/home/ann/.ssh/authorized_keys";
@@ -276,10 +276,10 @@ fn rollback_on_a_late_host_leaves_its_key_files_alone() {
         ),
     );
 
-    let rule = format!("users: any:: ann sshkey=\"{}\" purgekeys=true", key(2));
+    let rule = format!("users: client1:: ann sshkey=\"{}\" purgekeys=true", key(2));
     lab.ok(
         "master",
-        &format!("csync_wizard --quick && echo '{rule}' >>{master}/inputs/cf.main && cfrun"),
+        &format!("csync_wizard --quick client2 && echo '{rule}' >>{master}/inputs/cf.main && cfrun"),
     );
     lab.ok(
         "master",

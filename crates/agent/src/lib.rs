@@ -23,6 +23,7 @@
 //! | `reporting` | messages, outcomes, `--json`, `--diff`, the redaction of secrets |
 //! | `options` | the command line, [`RunOptions`] |
 //! | `sources` | connections to servers, [`Sources`] |
+//! | `rules` | what the values in a rule mean |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
@@ -43,6 +44,7 @@ mod releases;
 pub mod reporting;
 pub mod revisions;
 
+pub mod rules;
 mod run;
 mod schedule;
 mod services;
@@ -50,8 +52,6 @@ pub mod sources;
 
 use dsau_policy::Program;
 use revisions::trial::Fetch;
-
-pub use dsau_rules as rules;
 
 pub use action::{Action, Promises, Work};
 pub use actions::{ACTIONS, editfiles};

@@ -4,12 +4,10 @@
 //! |---|---|
 //! | `promise` | one promise with its attributes: [`promise::Job`] |
 //! | `mode` | the mode strings of `mode=` |
-//! | `owner` | the names and IDs of users and groups |
 //! | `account` | the names of accounts, and what is wrong with a rule of `users:` on any machine |
 //! | `key`, `keygen` | one line of a file of ssh keys; asking ssh-keygen(1) |
 //! | `path_text` | paths as text |
 //! | `file_rules` | what `files:` asks of a path that is copied |
-//! | `prerequisites` | the paths that are copied before packages and accounts |
 
 #![forbid(unsafe_code)]
 
@@ -18,9 +16,7 @@ pub mod file_rules;
 pub mod key;
 pub mod keygen;
 pub mod mode;
-pub mod owner;
 pub mod path_text;
-pub mod prerequisites;
 pub mod promise;
 
 pub use file_rules::FileRules;

@@ -7,6 +7,11 @@ pub struct ModeChange {
     pub clear: u32,
 }
 
+/// Its message is that of cfengine 2.
+#[derive(Debug, thiserror::Error)]
+#[error("Invalid mode string ({0})")]
+pub struct InvalidMode(String);
+
 impl ModeChange {
     /// `None` for an invalid mode.
     pub fn of(text: &[u8]) -> Option<ModeChange> {
@@ -36,14 +41,13 @@ impl ModeChange {
         }
     }
 
-    /// Parses comma-separated parts, numeric (`644`, `+2000`, `-002`) or symbolic (`u=rwx,og+rx`). The error is the message
-    /// of cfengine 2.
-    pub fn parse(text: &[u8]) -> Result<ModeChange, String> {
+    /// Parses comma-separated parts, numeric (`644`, `+2000`, `-002`) or symbolic (`u=rwx,og+rx`).
+    pub fn parse(text: &[u8]) -> Result<ModeChange, InvalidMode> {
         let mut change = ModeChange::default();
         for part in text.split(|byte| *byte == b',') {
             change
                 .part(part)
-                .map_err(|()| format!("Invalid mode string ({})", String::from_utf8_lossy(text)))?;
+                .map_err(|()| InvalidMode(String::from_utf8_lossy(text).into()))?;
         }
         Ok(change)
     }

@@ -36,6 +36,8 @@ pub struct Accounts {
     pub hashes: HashMap<BString, (PathBuf, BString)>,
     /// The lists of revoked keys that sshd's configuration has named during the run.
     pub revocations: BTreeSet<PathBuf>,
+    /// Patterns for the files of principals that it has named at the beginning.
+    pub principals: Vec<PathBuf>,
     /// The sshd of this host, with the answers that it has given so far.
     pub sshd: Option<Sshd>,
 }

@@ -20,7 +20,7 @@ pub mod key_sources;
 
 mod login;
 pub mod sshd;
-mod sshd_config;
+pub mod sshd_config;
 mod sshd_daemon;
 pub mod sshd_reload;
 

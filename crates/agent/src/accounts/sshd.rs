@@ -153,10 +153,9 @@ impl Sshd {
 
     /// The files outside of home directories that name the principals of certificates, with `*` for the name of an account.
     pub fn principals(&self) -> Vec<PathBuf> {
-        let pattern = |path: PathBuf| path.to_string_lossy().replace("%u", "*").replace("%U", "*").into();
         self.absolute_paths("authorizedprincipalsfile")
-            .into_iter()
-            .map(pattern)
+            .iter()
+            .map(|path| path_pattern(path))
             .collect()
     }
 
@@ -266,6 +265,11 @@ fn answer_of(command: &Command) -> Result<Vec<BString>, String> {
             Err(format!("status {status}: {}", last.as_bstr()))
         }
     }
+}
+
+/// A path of sshd_config(5), with a wildcard in the place of the account.
+pub fn path_pattern(path: &Path) -> PathBuf {
+    path.to_string_lossy().replace("%u", "*").replace("%U", "*").into()
 }
 
 /// Replaces the TOKENS of sshd_config(5). `None` for one that depends on the key or the connection.

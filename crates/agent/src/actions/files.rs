@@ -352,7 +352,8 @@ fn create_missing(
     let change = run
         .query
         .value(job, "mode")
-        .map_or(Ok(ModeChange::exactly(default)), |text| ModeChange::parse(&text));
+        .map_or(Ok(ModeChange::exactly(default)), |text| ModeChange::parse(&text))
+        .map_err(|error| error.to_string());
     // There is no old mode. A change that only adds bits starts from the default, and any other from nothing.
     let mode = change.map_or(default, |change| {
         change.apply(if change.clear == 0 { default } else { 0 })

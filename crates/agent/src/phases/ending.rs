@@ -174,7 +174,7 @@ impl AgentRun<'_> {
                 let _ = Store::rename_damaged(&mut damage);
             }
             parts.report.error(&damage);
-            parts.state.found.damaged.push(damage);
+            parts.state.found.add_damage(&parts.paths.state(), &damage);
         }
     }
 }

@@ -22,21 +22,28 @@ pub struct Found {
     pub rewritten: BTreeSet<PathBuf>,
     /// The new lines about roles.
     pub of_roles: BTreeSet<String>,
-    pub damaged: Vec<DamagedFile>,
+    /// The damaged state files.
+    pub damaged: Vec<Leftover>,
 }
 
-pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
-    // A damaged state file is listed for as long as it exists, so that the master shows it too. A run finds one that stays again.
-    let mut damaged = Vec::new();
-    for damage in &found.damaged {
+impl Found {
+    /// Lists a damaged state file, so that the master shows it too. One that was set aside is recorded, because no later run reads it.
+    pub(crate) fn add_damage(&mut self, state: &Path, damage: &DamagedFile) {
+        let path = damage.set_aside.as_ref().unwrap_or(&damage.file);
         let why = format!("it is damaged; {}", damage.consequence().unwrap_or(&damage.why));
         let leftover = Leftover {
             is_new: true,
-            ..Leftover::behind(Subject::file(damage.set_aside.as_ref().unwrap_or(&damage.file)), &why)
+            ..Leftover::behind(Subject::file(path), &why)
         };
-        damaged.push(leftover);
+        if damage.set_aside.is_some() {
+            // On a full disk, only the report of this run has it.
+            let _ = leftovers::add(state, vec![leftover.clone()]);
+        }
+        self.damaged.push(leftover);
     }
+}
 
+pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
     let former = || {
         [
             Ledger::of(state).progress().leftovers.clone(),
@@ -44,7 +51,7 @@ pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
         ]
         .concat()
     };
-    let all = [
+    let mut all = [
         found.former.unwrap_or_else(former),
         Rewrites::read(state).leftovers(&found.rewritten),
         RoleRecords::read(state).leftovers(&found.of_roles),
@@ -54,13 +61,9 @@ pub(crate) fn list(state: &Path, found: Found) -> Vec<Leftover> {
     ]
     .concat();
 
-    let set_aside = damaged
-        .iter()
-        .zip(&found.damaged)
-        .filter(|(_, damage)| damage.set_aside.is_some());
-    // On a full disk, only the report of this run has them.
-    let _ = leftovers::add(state, set_aside.map(|(leftover, _)| leftover.clone()).collect());
-    [all, damaged].concat()
+    all.retain(|listed| found.damaged.iter().all(|new| new.text != listed.text));
+    all.extend(found.damaged);
+    all
 }
 
 /// The list as the last run has left it.

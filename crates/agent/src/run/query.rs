@@ -385,7 +385,9 @@ impl Query<'_> {
     /// `mode=`
     pub fn mode(&self, job: &Job) -> Result<Option<ModeChange>, BadAttr> {
         match self.value(job, "mode") {
-            Some(text) => ModeChange::parse(&text).map(Some).map_err(BadAttr),
+            Some(text) => ModeChange::parse(&text)
+                .map(Some)
+                .map_err(|error| BadAttr(error.to_string())),
             None => Ok(None),
         }
     }

@@ -3,8 +3,8 @@
 //! **A damaged file is never silently taken for an empty one.** A reader either gets the error, from [`Store::peek`], or gets the default
 //! value, and the damage is then noted here. The program reports it before it ends; see [`take_damage`].
 //!
-//! The table leaves out what has no checksum: caches, which are rebuilt, empty marker files, and the undo logs and journals, whose
-//! damage makes a revert incomplete.
+//! The table leaves out caches, which are rebuilt, and marker files, whose content is never read. The undo logs and journals are not
+//! state files: one that cannot be read makes its revert incomplete.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -63,6 +63,7 @@ state_files! {
         "an interrupted update of the policy is not completed; the next fetch replaces the policy";
     LAST_GOOD_UPDATE: "", "last_good.update", Synced, SetAside, "there is no fallback until update.conf has been valid again";
     LAST_GOOD_MAIN: "", "last_good.main", Synced, SetAside, "there is no fallback until the policy has been valid again";
+    LAST_GOOD_SERVER: "", "last_good.server", Synced, SetAside, "cfservd has no fallback until cfservd.conf has been valid again";
     CURRENT_POLICY: "", "generation", Synced, SetAside, "the version of the policy is unknown until the next run";
     OLD_APPLIED: "", "revision", Synced, Kept, "the revision that version 0.3 has applied is unknown";
     _: "confirm", "state", Synced, Kept, "the trial that version 0.3 has begun is not reverted";
@@ -75,7 +76,7 @@ state_files! {
     MEMBERS: "", "members", Synced, SetAside, "initial and tidied members of downloads are installed again if they are missing";
     DOWNLOADS: "", "downloads", Synced, SetAside, "the files of downloads are reported one by one, once";
     RELEASES: "", "releases", Synced, Kept,
-        "no release is built or switched, because a migration could run again; 'cfagent --dismiss' starts a new record";
+        "until 'cfagent --dismiss' has replaced it, no release is built or switched, because a migration could run again";
     ROLES: "", "role-records", Synced, SetAside, "what roles have left behind is no longer listed";
     SECRET_FILES: "", "secret-files", Synced, SetAside, "a file with a secret is hidden in diffs only after a copy has checked it";
     SECRET_LINES: "", "secret-lines", Unsynced, SetAside, "edits of a file with a secret are not counted";

@@ -68,10 +68,11 @@ pub fn failed(error: PushError) -> Fail {
                 .hint("nothing was pushed; encrypt it with 'age -R recipients'");
         }
         PushError::TooOld(lack, hosts) => {
-let hosts = folded_strings(hosts);
-return Fail::new(Exit::Failed, format!("{error}: {hosts}")).hint(format!("{NOT_PUSHED}; upgrade dsau there, {}", lack.remedy));
-}
-PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
+            let hosts = folded_strings(hosts);
+            return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
+                .hint(format!("{NOT_PUSHED}; upgrade dsau there, {}", lack.remedy));
+        }
+        PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
         PushError::Source(SourceError::Checkout(refusal)) => {
             return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", refusal.remedy()));
         }

@@ -16,9 +16,10 @@ use dsau_policy::facts::{HostFacts, Machine, initial_context};
 use dsau_policy::{self as policy, PolicyError, Program};
 use dsau_server::{Config, Server, load};
 use dsau_transfer::state;
+use dsau_transfer::state::files::LAST_GOOD_SERVER;
 
 /// File name of the last valid policy in the state directory.
-const LAST_GOOD: &str = "last_good.server";
+const LAST_GOOD: &str = LAST_GOOD_SERVER;
 /// `cfservd.conf` reads the nodes of a cluster from one of these files, to let them start the agent. Templates up to 0.6.0 use the second.
 const NODE_LISTS: [&str; 2] = ["/etc/cmcluster/cmclconfig", "/etc/corosync/corosync.conf"];
 

@@ -44,30 +44,50 @@ fn list_of_revoked_keys_keeps_a_new_entry() {
 }
 
 #[test]
-fn removed_list_returns_without_its_revoked_keys() {
-    let client = client_with(&[("keys", &(key(1) + &key(2))), ("other", &key(3))]);
-    for name in ["keys", "other"] {
-        fs::remove_file(client.w().join("golden").join(name)).unwrap();
-    }
-    client.file("golden/moved", &key(1), 0o644);
+fn removed_list_returns_empty_even_if_another_account_gets_its_key() {
+    let client = client_with(&[("ann", &key(1)), ("bob", &key(2))]);
+    fs::remove_file(client.w().join("golden/bob")).unwrap();
+    client.file("golden/ann", &(key(1) + &key(2)), 0o644);
     client.file("golden/a.conf", "typo\n", 0o644);
     for _ in 0..2 {
         assert_eq!(run(&client).status, 1);
         assert_eq!(
-            (client.read("etc/keys"), client.read("etc/other")),
-            (key(1), String::new())
+            (client.read("etc/ann"), client.read("etc/bob")),
+            (key(1) + &key(2), String::new())
         );
-        assert!(!client.w().join("etc/moved").exists());
     }
 
     client.file("golden/a.conf", "new\n", 0o644);
     assert_ran(&run(&client), 0, "Reloaded");
-    assert_eq!(client.read("loaded"), format!("new\n{}", key(1)));
+    assert!(!client.w().join("etc/bob").exists());
+}
+
+#[test]
+fn rejected_move_restores_the_lists_without_the_revoked_keys() {
+    let all = key(1) + &key(2) + &key(3);
+    let client = client_with(&[
+        ("removed", &all),
+        ("edited", &all),
+        ("sshd_config", "AuthorizedKeysFile /old\n"),
+    ]);
+    // One key moves to a watched file, and one to a place that the change does not write.
+    client.file("golden/moved", &key(1), 0o644);
+    client.file("ann.keys", &key(2), 0o644);
+    fs::remove_file(client.w().join("golden/removed")).unwrap();
+    client.file("golden/edited", "", 0o644);
+    let setting = format!("AuthorizedKeysFile {}/%u.keys\ntypo\n", client.w().display());
+    client.file("golden/sshd_config", &setting, 0o644);
+
+    assert_ran(&run(&client), 1, "W/etc/removed is restored without its revoked keys");
+    for name in ["etc/removed", "etc/edited"] {
+        assert_eq!(client.read(name), key(1) + &key(2));
+    }
+    assert!(!client.w().join("etc/moved").exists());
 }
 
 #[test]
 fn link_to_another_list_stays() {
-    let client = client_with(&[]);
+    let client = usual();
     client.file("v1", &(key(1) + &key(2)), 0o644);
     client.file("v2", &key(1), 0o644);
     let link = |target: &str| {
@@ -83,6 +103,10 @@ fn link_to_another_list_stays() {
     client.file("golden/a.conf", "typo\n", 0o644);
     assert_ran(&run(&client), 1, "reverted W/etc/a.conf\n");
     assert_eq!(client.read("etc/keys"), key(1));
+
+    policy(&client, &format!("{COPY} purge=true\n{SERVICE}"));
+    assert_ran(&run(&client), 1, "reverted W/etc/a.conf\n");
+    assert!(!client.w().join("etc/keys").exists());
 }
 
 #[test]

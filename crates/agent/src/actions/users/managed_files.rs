@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use super::key_lists;
+use super::key_lists::KeyLists;
 use crate::accounts::Inputs;
 use crate::changes::undo::{Journal, NetChange, Scope, resolve_parent};
 use crate::services::links::Route;
@@ -83,9 +83,8 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
     // A list of revoked keys is protected only if it exists. A missing one must come back, because without it sshd refuses all keys.
     files.extend(revocations(run).into_iter().filter(|path| path.exists()));
     files.extend(sources_of_all_rules(query));
-    files.extend(key_lists::edited(
-        &journal.net_changes(&Default::default()).unwrap_or_default(),
-    ));
+    let changes = journal.net_changes(&Default::default()).unwrap_or_default();
+    files.extend(KeyLists::of(&changes).kept(&changes, &Scope::below(accounts.principals.clone())));
     files.retain(|path| path.is_absolute() && !path.is_dir());
 
     // If `disable:` renames a file to one of the protected files, the old name is protected too. Otherwise a revert would restore the file
@@ -112,9 +111,9 @@ fn revocations(run: &Run<'_>) -> BTreeSet<PathBuf> {
     &store.map(|store| recorded(store, REVOCATIONS)).unwrap_or_default() | &run.effects.accounts.revocations
 }
 
-/// Has the revert of these changes restore a removed file of ssh keys without the keys that are revoked.
+/// Has the revert of these changes restore the files of ssh keys without the keys that are revoked.
 pub fn drop_revoked_keys(run: &Run<'_>, changes: &mut [NetChange]) {
-    key_lists::filter_removed(changes, &Scope::below(revocations(run)));
+    KeyLists::of(changes).filter(changes, &Scope::below(revocations(run)));
 }
 
 fn sources_of_all_rules(query: &Query<'_>) -> Vec<PathBuf> {

@@ -38,7 +38,7 @@ use crate::accounts::database::Database;
 use crate::accounts::sshd::Sshd;
 use crate::accounts::{Applied, Expected, Host, Inputs, UserError};
 use crate::action::Promises;
-use crate::changes::undo::expand;
+
 use crate::reporting::event::ChangeKind;
 use crate::reporting::report::RuleSwitches;
 use crate::services::key_of_name;
@@ -215,14 +215,7 @@ pub fn note_sshd(run: &mut Run<'_>) {
         // Reading the settings records them.
         let sshd = Sshd::new(host(run));
         managed_files::note_revocations(run, sshd.revocations());
-        for file in sshd
-            .principals()
-            .iter()
-            .flat_map(|pattern| expand(pattern))
-            .filter(|file| file.is_file())
-        {
-            managed_files::note_key_file(run, &file);
-        }
+        run.effects.accounts.principals = sshd.principals();
     }
 }
 

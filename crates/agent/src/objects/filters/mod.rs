@@ -129,7 +129,9 @@ fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned)
             Criterion::Regex => add(Test::Regex(Ere::new(&value).map_err(|e| e.to_string())?)),
             Criterion::Owner => add(Test::Ids(ids(&value, owner::uid)?)),
             Criterion::Group => add(Test::Ids(ids(&value, owner::gid)?)),
-            Criterion::Mode => add(Test::Mode(ModeChange::parse(&value)?)),
+            Criterion::Mode => add(Test::Mode(
+                ModeChange::parse(&value).map_err(|error| error.to_string())?,
+            )),
             Criterion::Type => add(Test::Types(file_types(&value))),
             Criterion::ExecProgram => add(Test::Program(value)),
             Criterion::ExecRegex => {

@@ -264,13 +264,10 @@ impl Ledger {
 
     pub fn progress(&self) -> RefMut<'_, Progress> {
         RefMut::map(self.progress.borrow_mut(), |progress| {
-            let read = || {
-                self.store
-                    .read::<Progress>(Progress::FILE)
-                    .map(|(read, _)| read)
-                    .unwrap_or_default()
-            };
-            let (_, current) = progress.get_or_insert_with(|| (read(), read()));
+            let (_, current) = progress.get_or_insert_with(|| {
+                let stored: Progress = Store::load(&self.dir().join(Progress::FILE));
+                (stored.clone(), stored)
+            });
             current
         })
     }

@@ -70,6 +70,15 @@ impl Promise<'_, '_> {
             self.run.effects.report.error(text);
         }
 
+        if !staying.is_empty() && !self.changed.is_empty() {
+            let text = format_args!(
+                "Service {}: keeps {}, on which logins depend",
+                self.spec.name,
+                list(&staying)
+            );
+            self.run.effects.report.inform(text);
+        }
+
         // If the run has only repaired files, the service has failed with these.
         self.repairs = self.find_repairs();
         if self.repairs == self.changed {
@@ -109,11 +118,11 @@ impl Promise<'_, '_> {
         let mut repairs = BTreeSet::new();
         for change in self.watch.journal.net_changes(&Default::default()).unwrap_or_default() {
             let path = change.path();
-            let is_explained = observed.updated.contains(&path)
-                || is_rejected(&path)
-                || effects.state.rewrites.known.get(&path).is_some()
-// The ledger that a rollback restores has the files of a rejected change, but the rejection is gone.
-|| (*change.was() == ObjectState::Nothing && effects.state.trial.follows_revert());
+            // The ledger that a rollback restores has the files of a rejected change, but the rejection is gone.
+            let may_be_rejected = *change.was() == ObjectState::Nothing && effects.state.trial.follows_revert();
+            let is_rewritten = effects.state.rewrites.known.get(&path).is_some();
+            let is_explained =
+                observed.updated.contains(&path) || is_rejected(&path) || may_be_rejected || is_rewritten;
             let is_repaired = |entry: &Copied| {
                 entry.had_drifted(&change, Copied::has_digest)
                     && entry.newest() == digest_now(&path, &digests).as_deref()
@@ -317,11 +326,17 @@ impl Promise<'_, '_> {
             effects.changed(path.display(), ChangeKind::Reverted, "");
         }
 
-        // A list that has come back without its revoked keys is still a copy's to remove, and no edit of the host.
+        // A list that has come back without its revoked keys must not count as edited on this host.
         for change in files.restored() {
-            if let (Some(content), Ok(Some(mut entry))) = (&change.new_content, effects.ledger.get(&change.path())) {
+            let Some(content) = &change.new_content else { continue };
+            let path = change.path();
+            effects.report.error(format_args!(
+                "Service {name}: {} is restored without its revoked keys",
+                path.display()
+            ));
+            if let Ok(Some(mut entry)) = effects.ledger.get(&path) {
                 entry.note(false, Some(*blake3::hash(content).as_bytes()));
-                let _ = effects.ledger.set(&change.path(), Some(entry));
+                let _ = effects.ledger.set(&path, Some(entry));
             }
         }
 

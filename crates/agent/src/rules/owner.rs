@@ -13,12 +13,12 @@ thread_local! {
 }
 
 /// Empties the cache. To be called after each action, which may have added a user.
-pub fn forget() {
+pub(crate) fn forget() {
     CACHE.with_borrow_mut(HashMap::clear);
 }
 
 /// The ID of a user, given by name or number; cached until [`forget`].
-pub fn uid(name: &BStr) -> Result<u32, String> {
+pub(crate) fn uid(name: &BStr) -> Result<u32, String> {
     number(name, "user", |name| {
         User::from_name(name).ok().flatten().map(|user| user.uid.as_raw())
     })
@@ -39,7 +39,7 @@ fn number(name: &BStr, what: &'static str, lookup: fn(&str) -> Option<u32>) -> R
 }
 
 /// As [`uid`], of a group.
-pub fn gid(name: &BStr) -> Result<u32, String> {
+pub(crate) fn gid(name: &BStr) -> Result<u32, String> {
     number(name, "group", |name| {
         Group::from_name(name).ok().flatten().map(|group| group.gid.as_raw())
     })
@@ -50,7 +50,7 @@ fn text<'a>(name: &'a BStr, what: &str) -> Result<&'a str, String> {
 }
 
 /// The IDs of a comma-separated list. If the current owner is none of them, the first one is set.
-pub fn list(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> Result<Vec<u32>, String> {
+pub(crate) fn list(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> Result<Vec<u32>, String> {
     names
         .split(|byte| *byte == b',')
         .filter(|name| !name.is_empty())
@@ -59,7 +59,7 @@ pub fn list(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> Result<Ve
 }
 
 /// As [`list`], but an unknown name is no error. Returns the IDs of the known names, and a message for each unknown one.
-pub fn known(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> (Vec<u32>, Vec<String>) {
+pub(crate) fn known(names: &BStr, lookup: fn(&BStr) -> Result<u32, String>) -> (Vec<u32>, Vec<String>) {
     let mut ids = Vec::new();
     let mut unknown = Vec::new();
     for name in names.split(|byte| *byte == b',').filter(|name| !name.is_empty()) {
