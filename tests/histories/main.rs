@@ -54,6 +54,9 @@ const KNOWN: &[&str] = &[
     "drift:web1 push:bad-value",
     "push:command join:web2 rollback",
     "push:release join:web2 rollback",
+    "kill-cfrun:web1 push:release push:release",
+    "rollout:download kill-in-load:web1 rollback",
+    "missed:web2 rollback rollout:bad-build rollback rollback",
 ];
 
 /// One step of each kind that leaves a different state behind.

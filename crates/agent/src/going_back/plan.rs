@@ -7,7 +7,7 @@
 //! that it must run afterwards; it is given only for a shortcut, which leaves out all that this run would do again.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bstr::{ByteSlice, ByteVec};
 use serde::{Deserialize, Serialize};
@@ -68,6 +68,8 @@ pub struct NextRevision {
     /// The keys of its services.
     pub services: BTreeSet<String>,
     pub commands: BTreeSet<CommandLine>,
+    /// The directory of each of its built releases, by the link.
+    pub releases: BTreeMap<PathBuf, PathBuf>,
     /// The action and the name of each other promise.
     pub promises: BTreeSet<(String, String)>,
 }
@@ -75,7 +77,7 @@ pub struct NextRevision {
 /// Work that must be done before a part of the plan can be carried out. The run that follows does it, and completes that part.
 #[derive(Debug)]
 pub enum Preparation {
-    /// The release to which this link returns has to be built.
+    /// The release that this link must lead to has to be built, unless it is there already.
     Build(PathBuf),
 }
 
@@ -135,12 +137,6 @@ impl NextRevision {
             _ => false,
         }
     }
-
-    fn has_release(&self, link: &Path) -> bool {
-        self.promises
-            .iter()
-            .any(|(action, name)| action == "releases" && Path::new(name) == link)
-    }
 }
 
 /// Keeps the changes that pass the test, and their backups.
@@ -155,8 +151,8 @@ fn select(changes: &mut Vec<NetChange>, is_selected: &dyn Fn(&NetChange) -> bool
     });
 }
 
-/// Takes the changes out of the histories that must wait for a build. If the host lacks the release that it must return to, a revert of
-/// the link would leave it without any. So the link stays, and so do the files of the release that it leads to.
+/// Takes the changes out of the histories that must wait for a build. A revert of the link of a release may lead to none, or to another
+/// one than the host must have in the end. The link then stays, and so do the files of the release that it leads to.
 fn split_off_waiting(
     paths: &Paths,
     histories: &mut [History<'_>],
@@ -168,19 +164,17 @@ fn split_off_waiting(
             .iter()
             .flat_map(|history| &history.changes)
             .rfind(|change| change.path() == link);
-        let needs_build = match oldest.map(NetChange::was) {
-            Some(ObjectState::Nothing) => next.is_some_and(|next| next.has_release(&link)),
-            Some(ObjectState::Link { target, .. }) => {
-                let is_wanted = next.is_none_or(|next| next.has_release(&link));
-                is_wanted
-                    && !link
-                        .with_file_name(&*Vec::unescape_bytes(target).to_path_lossy())
-                        .is_dir()
+        let Some(oldest) = oldest else { continue };
+        let reverted = match oldest.was() {
+            ObjectState::Link { target, .. } => {
+                Some(link.with_file_name(&*Vec::unescape_bytes(target).to_path_lossy()))
             }
-            _ => false,
+            _ => None,
         };
+        let wanted = next.map_or(reverted.as_ref(), |next| next.releases.get(&link));
+        let must_wait = wanted.is_some_and(|wanted| reverted.as_ref() != Some(wanted) || !wanted.is_dir());
 
-        if needs_build
+        if must_wait
             && let Ok(running) = link.read_link()
             && link.is_dir()
         {
@@ -379,9 +373,9 @@ impl Plan {
             .collect()
     }
 
-    /// The services whose restart is left to the run that follows, each with what it has to load. One kind waits for a preparation. The other
-    /// awaits commands, and takes no requests meanwhile because it is drained. Any other service is restored at once: the host may need it
-    /// for that run.
+    /// The services whose restart is left to the run that follows, each with what it has to load. One kind waits for a preparation. The
+    /// other awaits commands, and takes no requests meanwhile because it is drained. Any other service is restored at once: the host may
+    /// need it for that run.
     pub(super) fn deferred(&self, paths: &Paths, drains: &Drains) -> BTreeMap<String, Option<ConfigChange>> {
         self.services()
             .filter(|(goal, _)| self.awaits_preparation(paths, goal))

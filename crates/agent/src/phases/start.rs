@@ -74,7 +74,7 @@ impl AgentRun<'_> {
 
                 parts.state = RunState::open(store);
                 parts.state.note_changes(now);
-                if let Err(error) = trial::resume(&dir, &parts.options.program) {
+                if let Err(error) = trial::resume(&dir, parts.options) {
                     let text = format_args!("Cannot start the watchdog of the revision on trial: {error}");
                     parts.report.error(text);
                 }

@@ -36,7 +36,8 @@ impl Effects<'_> {
         );
     }
 
-    /// As [`Effects::changed`], for a change of a file that no journal records, such as a new access list. A rollback lists it as not undone.
+    /// As [`Effects::changed`], for a change of a file that no journal records, such as a new access list. A rollback lists it as not
+    /// undone.
     pub fn changed_irreversibly(&mut self, path: impl Display, detail: impl Display) {
         self.state
             .trial

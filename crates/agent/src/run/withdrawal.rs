@@ -11,6 +11,7 @@ use super::{Effects, FileChange, NewObject, Run, ShownDiff};
 use crate::changes::Operation;
 use crate::changes::undo::{NetChange, ObjectState};
 use crate::going_back::{Preparation, is_shown};
+use crate::records::ledger::Ledger;
 use crate::reporting::diff;
 use crate::reporting::event::ChangeKind;
 use crate::reporting::notice::Notice;
@@ -56,7 +57,11 @@ impl Run<'_> {
     fn plan_withdrawal(&mut self) {
         let effects = &mut self.effects;
         let served = effects.state.trial.revision();
-        let (revisions, plan) = trial::preview(
+        let trial::Preview {
+            revisions,
+            plan,
+            earlier_ledger,
+        } = trial::preview(
             self.query.paths,
             &self.query.options.withdraw,
             served,
@@ -74,7 +79,7 @@ impl Run<'_> {
 
         for (Preparation::Build(link), _) in &plan.waiting {
             let link = link.display();
-            let detail = "stays until its earlier release is built";
+            let detail = "stays until its release is built";
             effects.report.say(Level::Silent, format_args!("{link} {detail}"));
             effects.changed(link, ChangeKind::Changed, detail);
         }
@@ -86,7 +91,7 @@ impl Run<'_> {
         {
             let path = change.path();
             effects.say_about(&path, Notice::Needed(format!("Need to revert {}", path.display())));
-            if let Err(error) = plan_revert(effects, change) {
+            if let Err(error) = plan_revert(effects, change, earlier_ledger.as_ref()) {
                 effects.changed(path.display(), ChangeKind::Changed, format_args!("not undone: {error}"));
             }
         }
@@ -124,13 +129,20 @@ impl Effects<'_> {
 }
 
 /// Plans and reports the return of one path to its old state.
-fn plan_revert(effects: &mut Effects<'_>, change: &NetChange) -> io::Result<()> {
+fn plan_revert(effects: &mut Effects<'_>, change: &NetChange, earlier_ledger: Option<&Ledger>) -> io::Result<()> {
     let path = change.path();
     let Some(was) = change.was().rights() else {
         // Nothing was at this path before, so the revert removes it.
         let _ = effects.foresee(&path, None, ShownDiff::default());
         return Ok(());
     };
+
+    // A file that returns is in the ledger again, so the rules remove it if no copy provides it.
+    if let Some(earlier) = earlier_ledger
+        && effects.ledger.get(&path)?.is_none()
+    {
+        effects.ledger.set(&path, earlier.get(&path)?)?;
+    }
 
     let owned = |new: NewObject| new.owned_by(Some(was.uid), Some(was.gid));
     let now = effects.files.node(&path)?;

@@ -1,13 +1,15 @@
 //! The services of a modular package that have no process of their own: systemd units and health checks.
 //!
-//! `supervisor`, which restarts services and fails the package, knows only processes. So after a step of the control script has started such
-//! a service, a *watcher* runs in its place, and exits when the service has failed. A unit may be a *wrapper*, such as `postgresql.service`,
-//! whose members do the work; they are watched too. Apart from a shutdown of the machine, two things keep the watcher from exiting:
+//! `supervisor`, which restarts services and fails the package, knows only processes. So after a step of the control script has started
+//! such a service, a *watcher* runs in its place, and exits when the service has failed. A unit may be a *wrapper*, such as
+//! `postgresql.service`, whose members do the work; they are watched too. Apart from a shutdown of the machine, two things keep the watcher
+//! from exiting:
 //!
 //! * In maintenance mode it only records the failure, so that the administrator can repair it by hand.
 //! * While cfagent(8) tries a change on a unit of the package, it *claims* the units. A failure is then ignored: the agent restores them.
 //!
-//! Each watcher is a new process, so what it has seen is kept in a file, [`Observed`]. The next watcher, the supervisor and cmviewcl read it.
+//! Each watcher is a new process, so what it has seen is kept in a file, [`Observed`]. The next watcher, the supervisor and cmviewcl read
+//! it.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -197,7 +199,8 @@ impl WatchedService {
     /// The watcher. Returns when the service has failed.
     pub fn watch(&self) -> WatchError {
         let mut observed = Observed::load(&self.state, &self.name);
-        // The supervisor starts a new watcher to have a failed unit restarted. What went down in maintenance mode is left to the administrator.
+        // The supervisor starts a new watcher to have a failed unit restarted. What went down in maintenance mode is left to the
+        // administrator.
         if observed.failure.take().is_some() && self.health.is_none() && !observed.in_maintenance {
             let _ = systemctl(&["reset-failed", "--", &self.name]);
             // If it fails, a later check says why.

@@ -4,7 +4,8 @@
 //! tree if a push with staging has to wait for the lock. Nothing here prints or asks: the caller does that, as the [`Operator`].
 //!
 //! [`Prepared::new`] takes the steps before the first call, in this order: `check` freezes the tree, `site` checks it, `fetch` gets its
-//! downloads, `old_agents` and the review may refuse it, and `staged` records it and makes the plan. [`Prepared::call`] then calls the hosts.
+//! downloads, `old_agents` and the review may refuse it, and `staged` records it and makes the plan. [`Prepared::call`] then calls the
+//! hosts.
 //!
 //! With staging, the result is a plan: the stack of revisions that each host has after the push or rollback. A plain push commits the plan
 //! at once, and a rollout commits it batch by batch. A preview offers it only to the dry runs of the agents, whose main phase sees what

@@ -87,8 +87,8 @@ impl Store {
         Ok(damage)
     }
 
-    /// Renames a file that [`Store::load`] has found damaged, unless somebody has replaced it since. It must have a wrong checksum: one with
-    /// an unknown format may be that of a later version.
+    /// Renames a file that [`Store::load`] has found damaged, unless somebody has replaced it since. It must have a wrong checksum: one
+    /// with an unknown format may be that of a later version.
     pub fn rename_damaged(damage: &mut DamagedFile) -> io::Result<()> {
         let (Some(dir), Some(name)) = (
             damage.file.parent(),

@@ -25,7 +25,7 @@
 //! |---|---|
 //! | `options` | the attributes of a rule: [`CopyOptions`], and when a file counts as changed |
 //! | `tree` | the steps of one copy, from its manifest to its purge |
-//! | `listing`, `followed_links`, `top`, `notes` | its first steps: the manifest; links to follow; opening the destination; telling the run |
+//! | `listing`, `followed_links`, `top`, `notes` | its first steps: the manifest; links to follow; the destination; telling the run |
 //! | `class_dirs`, `layers` | `classdirs=true`: a directory for each class; what their copies share |
 //! | `downloads` | which members of downloads give way to other classes |
 //! | `members` | the members that are left to `releases:`, installed once, or left out |

@@ -127,6 +127,9 @@ fn keep(run: &mut Run<'_>, job: &Job, link: &std::path::Path) -> Result<Option<O
 
     let present = Present::at(run, &spec)?;
     let dir = spec.dir();
+    if let Some(promised) = &mut run.effects.state.trial.promised {
+        promised.next.releases.insert(link.into(), dir.clone());
+    }
     let intent = Intent::Link(dir.as_os_str().as_bytes().as_bstr());
     if present != Present::Wanted && run.effects.is_held(link, intent) {
         return Ok(None);

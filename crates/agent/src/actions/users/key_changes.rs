@@ -146,8 +146,8 @@ impl User<'_, '_> {
         Ok((merged.added, merged.removed))
     }
 
-    /// In the dry run before a shortcut: notes a file that gets the same keys, `merged`, whether or not it is reverted first. Its revert would
-    /// only bring back keys from before dsau for a moment, and take the present ones away.
+    /// In the dry run before a shortcut: notes a file that gets the same keys, `merged`, whether or not it is reverted first. Its revert
+    /// would only bring back keys from before dsau for a moment, and take the present ones away.
     fn note_for_shortcut(&mut self, path: &Path, keys: &Keys, grants: bool, merged: &[u8]) {
         let effects = &mut self.run.effects;
         let Some(promised) = &mut effects.state.trial.promised else {

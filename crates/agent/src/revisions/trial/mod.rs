@@ -47,6 +47,6 @@ pub(crate) use promises::PromiseEnd;
 pub(crate) use revert::{is_due, withdraw, withdrawn_trials};
 pub use session::RevisionOutcome;
 pub(crate) use session::{Entered, Trial};
-pub(crate) use shortcut::{Promised, Shortcut, Way, preview, revert_update_conf, way};
+pub(crate) use shortcut::{Preview, Promised, Shortcut, Way, preview, revert_update_conf, way};
 pub use stack::{Leftovers, is_pending};
 pub(crate) use stack::{has_revision, reachable};

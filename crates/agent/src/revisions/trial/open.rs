@@ -12,7 +12,7 @@ use bstr::BString;
 
 use super::marked::save_ledgers;
 use super::record::{Objection, Record};
-use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, is_pending};
+use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, has_trial, is_pending};
 use super::state::{Event, State};
 use crate::changes::undo::Journal;
 use crate::going_back::Service;
@@ -67,9 +67,16 @@ fn start_watchdog(program: &[BString]) -> io::Result<()> {
 }
 
 /// Starts a watchdog if a confirmation is pending. Several of them do no harm.
-pub fn resume(state: &Path, program: &[BString]) -> io::Result<()> {
-    if is_pending(state) {
-        start_watchdog(program)
+///
+/// A run that applies the revision completes an interrupted revert by itself. A watchdog would take the lock of the agent from it.
+pub fn resume(state: &Path, options: &RunOptions) -> io::Result<()> {
+    let needs_watchdog = if options.applies_revision() {
+        has_trial(state)
+    } else {
+        is_pending(state)
+    };
+    if needs_watchdog {
+        start_watchdog(&options.program)
     } else {
         Ok(())
     }

@@ -256,7 +256,8 @@ impl Trial {
             open.record.effects.needs_earlier_commands |= is_command && (is_new || end.needs_policy);
             open.record.effects.has_triggered_processes |= is_triggered && end.action == "processes";
             // A command that the earlier revision has too is undone by running it again, as a reload is. If no change has triggered it, it
-            // is no effect of the revision, unless it names a changed file, has a test that the revision may have changed, or has newly failed.
+            // is no effect of the revision, unless it names a changed file, has a test that the revision may have changed, or has newly
+            // failed.
             let is_routine = objection.is_none() && !end.needs_policy && !open.has_changed_input(end);
             let is_repeatable = is_command && !is_new && (is_triggered || is_routine);
             if !is_repeatable {

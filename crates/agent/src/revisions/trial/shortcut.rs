@@ -138,13 +138,17 @@ pub fn revert_update_conf(paths: &Paths, undo: &Undo, withdrawn: &[u64]) {
     Plan::new(paths, histories.collect(), &parameters).execute(paths, undo, &mut |_, _| Ok(()));
 }
 
-/// The revisions that [`super::withdraw()`] or the `shortcut` would revert, and the plan for that.
-pub fn preview(
-    paths: &Paths,
-    withdrawn: &[u64],
-    served: Option<&Revision>,
-    shortcut: Option<&Shortcut>,
-) -> (Vec<u64>, Plan) {
+/// What a withdrawal would do.
+pub struct Preview {
+    /// The revisions that it would revert.
+    pub revisions: Vec<u64>,
+    pub plan: Plan,
+    /// The ledger as it was before those revisions.
+    pub earlier_ledger: Option<Ledger>,
+}
+
+/// Plans [`super::withdraw()`], or the `shortcut`.
+pub fn preview(paths: &Paths, withdrawn: &[u64], served: Option<&Revision>, shortcut: Option<&Shortcut>) -> Preview {
     let generations = Generations::of(&paths.state());
     let mut stack = generations.peek();
     stack.mark(withdrawn, served);
@@ -158,7 +162,12 @@ pub fn preview(
         Some(shortcut) => shortcut.plan(paths, &undo, &marked),
         None => marked.plan(paths, &undo, Parameters::default()),
     };
-    (marked.revisions(), plan)
+    let oldest = marked.generations.last();
+    Preview {
+        revisions: marked.revisions(),
+        plan,
+        earlier_ledger: oldest.map(|(generation, _)| Ledger::of(&generations.dir_of(generation))),
+    }
 }
 
 impl std::fmt::Debug for Shortcut {

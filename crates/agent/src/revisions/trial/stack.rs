@@ -350,12 +350,16 @@ pub fn has_revision(state: &Path) -> bool {
 
 /// Whether a revision is on trial or being reverted, so that a watchdog must run.
 pub fn is_pending(state: &Path) -> bool {
+    has_pending(state, |state| state != State::Kept)
+}
+
+pub(super) fn has_trial(state: &Path) -> bool {
+    has_pending(state, State::is_on_trial)
+}
+
+fn has_pending(state: &Path, is_pending: impl Fn(State) -> bool) -> bool {
     let stack = Generations::of(state).peek();
-    stack
-        .generations
-        .iter()
-        .any(|generation| generation.state != State::Kept)
-        || state.join(OLD_PENDING).exists()
+    stack.generations.iter().any(|generation| is_pending(generation.state)) || state.join(OLD_PENDING).exists()
 }
 
 #[cfg(test)]
