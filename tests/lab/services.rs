@@ -276,7 +276,7 @@ fn rollback_on_a_late_host_leaves_its_key_files_alone() {
         ),
     );
 
-    let rule = format!("users: client1:: ann sshkey=\"{}\" purgekeys=true", key(2));
+    let rule = format!("users: any:: ann sshkey=\"{}\" purgekeys=true", key(2));
     lab.ok(
         "master",
         &format!("csync_wizard --quick client2 && echo '{rule}' >>{master}/inputs/cf.main && cfrun"),
