@@ -59,6 +59,7 @@ pub use options::RunOptions;
 pub use phases::{Ending, Setup, exit_status};
 pub use records::listed::{dismiss_leftovers, read_leftovers};
 pub use records::triggers::dismiss_commands;
+pub use releases::activity::Activity;
 pub use reporting::event::Event;
 pub use reporting::level::{Level, Levels, RuleSwitches};
 pub use reporting::outcome::{Counts, Outcome, PromiseOutcome};

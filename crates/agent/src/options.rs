@@ -1,5 +1,7 @@
 //! What the command line asks of a run.
 
+use std::path::PathBuf;
+
 use bstr::{BStr, BString};
 
 use crate::sources::is_local;
@@ -43,6 +45,8 @@ pub struct RunOptions {
     pub withdraw_to: Option<u64>,
     /// `--keep-newer`: cfrun started this run, but not as a push, so a revision that is newer than the master's stays.
     pub keeps_newer: bool,
+    /// `--migrate`: the path of a built release whose migration runs in any case.
+    pub migrate: Option<PathBuf>,
     /// `-H`: no hard classes.
     pub no_hard_classes: bool,
     /// `-U`: the hard class begins with an underscore.

@@ -19,7 +19,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bstr::BString;
+use bstr::{BString, ByteSlice};
 
 use crate::attempts::{Attempt, AttemptResult};
 use crate::fleet::RunReport;
@@ -31,7 +31,7 @@ use dsau_transfer::fsx::{Revision, Source as _, SourceError};
 use dsau_transfer::keys::Location;
 use dsau_transfer::state::Pause;
 use dsau_transfer::sync::{self, Compress, Options, Remote};
-use dsau_transfer::wire::{RESUME, RUN_ID, RunCounts};
+use dsau_transfer::wire::{HOST_IS_BUSY, RESUME, RUN_ID, RunCounts};
 
 /// Time without data after which a host is given up. cfservd sends a keep-alive every two seconds while the agent runs.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -449,15 +449,16 @@ impl Run<'_> {
         }
 
         let classes = if agent_checks_classes { &[][..] } else { &self.classes };
+        let note = |text: &str| (self.note)(host, text);
         if !remote.keeps_transcripts() {
-            return collect(remote, &args, classes, result);
+            return collect(remote, &args, classes, result, &note);
         }
 
         // The run gets an ID, by which its output can be requested again on a new connection.
         let random = || RandomState::new().hash_one(number);
         let id = format!("{:016x}{:016x}", random(), random());
         args.insert(0, format!("{RUN_ID}{id}").into());
-        let status = collect(remote, &args, classes, result);
+        let status = collect(remote, &args, classes, result, &note);
 
         // The connection breaks if the agent restarts cfservd, and again if it then reverts the change. The run goes on meanwhile, so
         // connect again and ask for its output. Only the time spent waiting for cfservd counts towards the deadline.
@@ -473,7 +474,7 @@ impl Run<'_> {
             };
             let mut resumed = CallResult::default();
             let began = Instant::now();
-            match collect(&mut remote, &args, classes, &mut resumed) {
+            match collect(&mut remote, &args, classes, &mut resumed, &|_| ()) {
                 Ok(code) => {
                     result.lines = resumed.lines;
                     result.ran = resumed.ran;
@@ -488,18 +489,25 @@ impl Run<'_> {
     }
 }
 
-/// Sends the request for a run, and adds its output to the result.
+/// Sends the request for a run, and adds its output to the result. `note` also gets the reason for which the run waits, at once.
 fn collect(
     remote: &mut Remote,
     args: &[BString],
     classes: &[BString],
     result: &mut CallResult,
+    note: &dyn Fn(&str),
 ) -> Result<i32, SourceError> {
     let mut size = 0;
     let mut dropped = 0u64;
     let lines = &mut result.lines;
     let status = remote.exec(args, classes, &mut |line| {
         size += line.len() + LINE_OVERHEAD;
+        if let Some((_, text)) = line.split_once_str(": ")
+            && text.starts_with(HOST_IS_BUSY.as_bytes())
+            && size <= MAX_OUTPUT
+        {
+            note(&dsau_base::log::clean(&text.to_str_lossy()));
+        }
         if size <= MAX_OUTPUT {
             lines.push(line.to_owned())
         } else {

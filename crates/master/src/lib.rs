@@ -8,7 +8,7 @@
 //! | `staging` | assembling a revision, and serving each host its own |
 //! | `registry`, `names` | who each host is, and what it may read; matching names |
 //! | `checkout`, `secrets` | git and age |
-//! | `downloads` | the store of unpacked downloads |
+//! | `downloads`, `databases` | the store of unpacked downloads; the releases that each database has been given |
 //! | `records`, `lock`, `relocation` | where the records are, who may change them, and moving them |
 //! | `history` | the earlier pushes, with their trees |
 //! | `shared` | copy-on-write for large tables |
@@ -19,6 +19,7 @@
 pub mod attempts;
 pub mod calls;
 pub mod checkout;
+mod databases;
 pub mod downloads;
 pub mod fleet;
 pub mod groups;

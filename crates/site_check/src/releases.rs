@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use bstr::ByteSlice;
 
+use crate::Site;
 use crate::host::{Host, Prepared};
 use crate::output::Templates;
 use dsau_policy::download::served_path;
-use dsau_policy::{Finding, Membership, Rule, Section};
+use dsau_policy::release::is_valid_database;
+use dsau_policy::{Finding, Membership, Pos, Rule, Section};
 use dsau_rules::BytesPath;
 
 impl Host<'_> {
@@ -67,5 +69,19 @@ impl Host<'_> {
             }
         }
         findings
+    }
+}
+
+impl Site {
+    /// The values of `database=` in the rules of a host, by the places of those rules. A rule is left out if its value is not known.
+    pub fn databases(&self, host: &str) -> Vec<(Pos, String)> {
+        let Ok(prepared) = Host::exact(self, host).prepare() else {
+            return Vec::new();
+        };
+        let named = |rule: &Rule| {
+            let name = prepared.context.expand(rule.attrs.get("database")?.value.as_bstr());
+            is_valid_database(&name).then(|| (rule.pos.clone(), name.to_string()))
+        };
+        prepared.rules.iter().filter_map(named).collect()
     }
 }

@@ -193,6 +193,12 @@ struct Options {
     /// Keep a revision that is newer than the master's, as a scheduled run does; cfrun passes it unless it pushes
     #[arg(long)]
     keep_newer: bool,
+    /// Run the migration of this built release, even if it was skipped or has run before
+    #[arg(long, value_name = "PATH", value_parser = super::release_path)]
+    migrate: Option<String>,
+    /// Print the builds and migrations that are running, and exit
+    #[arg(long, conflicts_with_all = ["json", "health", "facts", "PauseOptions"])]
+    activity: bool,
     #[command(flatten)]
     pending: PendingOptions,
     #[command(flatten)]
@@ -261,6 +267,9 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if cli.facts {
         return condition::facts(&Paths::from_env());
+    }
+    if cli.activity {
+        return condition::activity(&Paths::from_env());
     }
     run_agent(&cli)
 }
@@ -466,6 +475,7 @@ fn run_options(cli: &Options) -> RunOptions {
         withdraw: cli.withdraw.clone(),
         withdraw_to: cli.withdraw_to,
         keeps_newer: cli.keep_newer,
+        migrate: cli.migrate.as_ref().map(Into::into),
         no_hard_classes: cli.no_hard_classes,
         underscore_classes: cli.underscore_classes,
         no_preconf: cli.no_preconf || cli.health,

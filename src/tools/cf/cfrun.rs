@@ -129,6 +129,15 @@ struct Options {
     /// With staging: push this earlier revision instead of the working tree
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with_all = ["from", "retry", "no_freeze", "history", "rollback", "check"])]
     revision: Option<u64>,
+    /// With staging: push as a rollout, and have the hosts build this release again beside the running one
+    #[arg(long, value_name = "PATH", value_parser = super::release_path, conflicts_with_all = ["retry", "no_freeze", "history", "rollback", "check"])]
+    rebuild: Option<String>,
+    /// Push nothing; have the named hosts run the migration of this built release, one at a time
+    #[arg(long, value_name = "PATH", value_parser = super::release_path, requires = "hosts", conflicts_with_all = ["batch", "from", "revision", "rebuild", "parallel", "history", "rollback", "check"])]
+    migrate: Option<String>,
+    /// Migrate even if a host that was lost in an earlier migration does not answer
+    #[arg(long)]
+    allow_lost: bool,
     /// With staging: push even if most golden files are deleted, or those of a whole group or the recorded login
     #[arg(long)]
     allow_deletions: bool,
@@ -171,12 +180,13 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     // The command line has up to three parts: `OPTIONS -- AGENT-OPTIONS -- CLASSES`. Only the exact word `--` separates them:
     // `--inform` is an option.
     let mut parts = args.split(|arg| arg == "--");
-    let options: Options = crate::tools::options(&TOOL, &history::separate_hosts(parts.next().unwrap_or_default()))?;
+    let mut options: Options =
+        crate::tools::options(&TOOL, &history::separate_hosts(parts.next().unwrap_or_default()))?;
     let words = |part: Option<&[OsString]>| -> Vec<BString> {
         let bytes = |word: &OsString| BString::from(word.clone().into_encoded_bytes());
         part.unwrap_or_default().iter().map(bytes).collect()
     };
-    let agent_options = words(parts.next());
+    let mut agent_options = words(parts.next());
     let classes = words(parts.next());
     if parts.next().is_some() {
         return Err(Fail::usage("too many '--' separators"));
@@ -192,6 +202,8 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         ))
         .hint("'cexec --sudo -w @cfrun cfagent ...' runs cfagent with any options over ssh"));
     }
+
+    mode::add_implied(&mut options, &mut agent_options);
 
     let level = match (options.debug, options.verbose) {
         (true, _) => log::LevelFilter::Debug,

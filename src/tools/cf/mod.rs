@@ -67,3 +67,12 @@ fn identity(paths: &Paths) -> Result<Identity, Fail> {
     })?;
     Identity::new(&key).map_err(|e| Fail::new(Exit::Internal, e))
 }
+
+/// Reads the path of a built release on a command line.
+fn release_path(text: &str) -> Result<String, &'static str> {
+    if dsau_policy::release::is_valid_path(text.as_bytes()) {
+        Ok(text.trim_end_matches('/').into())
+    } else {
+        Err("it must be the path of a rule in releases:, such as /opt/shop")
+    }
+}

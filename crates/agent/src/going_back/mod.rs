@@ -21,7 +21,8 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `plan` | what is to be done, and what cannot be undone |
+//! | `history` | what a journal has recorded |
+//! | `plan`, `releases` | what is to be done, and what cannot be undone; the link of a built release |
 //! | `execute` | the order of the steps, for real or as a preview |
 //! | `outcome` | what was done, and what remains: [`Outcome`] |
 //! | `side_effects` | what a revision has done besides changing files |
@@ -34,9 +35,11 @@ mod commands;
 mod execute;
 mod files;
 mod goals;
+mod history;
 mod loads;
 mod outcome;
 mod plan;
+mod releases;
 mod renewal;
 mod restorer;
 mod side_effects;
@@ -48,5 +51,6 @@ pub use undo_run::{Progress, UndoError, Undone, undo_run};
 
 pub(crate) use commands::{Repeated, Repetition};
 pub(crate) use files::{LaterEdits, is_shown, is_transient};
-pub(crate) use plan::{History, NextRevision, Parameters, Plan, Preparation, Sequel, Stage};
+pub(crate) use history::{History, Sequel};
+pub(crate) use plan::{NextRevision, Parameters, Plan, Preparation, Stage};
 pub(crate) use side_effects::{SavedCommand, Service, SideEffects, classes_of};

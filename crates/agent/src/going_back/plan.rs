@@ -9,17 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::PathBuf;
 
-use bstr::{ByteSlice, ByteVec};
-use serde::{Deserialize, Serialize};
-
 use super::commands::Repetition;
 use super::files::{Files, LaterEdits};
 use super::goals::{Goal, goals, neighbours};
+use super::history::{History, Sequel};
 use super::loads::Loads;
+use super::releases;
 use super::renewal::Renewal;
 use super::side_effects::{SavedCommand, SideEffects};
-use crate::changes::undo::{NetChange, ObjectState};
-use crate::records::ledger::Ledger;
+use crate::changes::undo::NetChange;
 use crate::records::releases::ReleaseRecords;
 use crate::records::remnant::{CommandLine, Remnant};
 use crate::services::drain::Drains;
@@ -43,23 +41,6 @@ pub struct Parameters<'a> {
     pub was_completed: bool,
 }
 
-/// What one journal has recorded.
-#[derive(Default)]
-pub struct History<'a> {
-    pub changes: Vec<NetChange>,
-    pub effects: SideEffects,
-    /// Triggered commands that are not saved in `effects`.
-    pub commands: Vec<Repetition>,
-    /// What the journal is known to lack.
-    pub gaps: Vec<Remnant>,
-    /// Names the other sources of a build.
-    pub ledger: Option<&'a Ledger>,
-    /// The end of its last command, in nanoseconds since the epoch.
-    pub built_at: i128,
-    /// Set if an interrupted attempt has restored its files. To revert them again would undo the work on the journal below.
-    pub sequel: Option<Sequel>,
-}
-
 /// The rules of the revision that runs after the revert, as its dry run has found them.
 #[derive(Clone, Debug, Default)]
 pub struct NextRevision {
@@ -79,20 +60,6 @@ pub struct NextRevision {
 pub enum Preparation {
     /// The release that this link must lead to has to be built, unless it is there already.
     Build(PathBuf),
-}
-
-/// What follows from the files of a stage. The record of a revision stores it once they are restored, in case of a crash.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Sequel {
-    /// What is not undone.
-    pub remains: Vec<Remnant>,
-    #[serde(flatten)]
-    pub loads: Loads,
-    /// The changed paths that services watch, except those that are not UTF-8, which JSON cannot hold.
-    pub watched: BTreeSet<PathBuf>,
-    /// The classes whose files are restored. They trigger the commands to repeat.
-    pub classes: BTreeSet<String>,
 }
 
 /// The way back through one journal.
@@ -151,44 +118,6 @@ fn select(changes: &mut Vec<NetChange>, is_selected: &dyn Fn(&NetChange) -> bool
     });
 }
 
-/// Takes the changes out of the histories that must wait for a build. A revert of the link of a release may lead to none, or to another
-/// one than the host must have in the end. The link then stays, and so do the files of the release that it leads to.
-fn split_off_waiting(
-    paths: &Paths,
-    histories: &mut [History<'_>],
-    next: Option<&NextRevision>,
-) -> Vec<(Preparation, Vec<PathBuf>)> {
-    let mut waiting = Vec::new();
-    for (link, _) in ReleaseRecords::read(&paths.state()).by_link() {
-        let oldest = histories
-            .iter()
-            .flat_map(|history| &history.changes)
-            .rfind(|change| change.path() == link);
-        let Some(oldest) = oldest else { continue };
-        let reverted = match oldest.was() {
-            ObjectState::Link { target, .. } => {
-                Some(link.with_file_name(&*Vec::unescape_bytes(target).to_path_lossy()))
-            }
-            _ => None,
-        };
-        let wanted = next.map_or(reverted.as_ref(), |next| next.releases.get(&link));
-        let must_wait = wanted.is_some_and(|wanted| reverted.as_ref() != Some(wanted) || !wanted.is_dir());
-
-        if must_wait
-            && let Ok(running) = link.read_link()
-            && link.is_dir()
-        {
-            let waits = |change: &mut NetChange| change.path() == link || change.path().starts_with(&running);
-            let mut held = Vec::new();
-            for history in histories.iter_mut() {
-                held.extend(history.changes.extract_if(.., waits).map(|change| change.path()));
-            }
-            waiting.push((Preparation::Build(link), held));
-        }
-    }
-    waiting
-}
-
 impl Plan {
     /// The plan to take these histories back. The latest comes first.
     pub fn new(paths: &Paths, mut histories: Vec<History<'_>>, parameters: &Parameters<'_>) -> Plan {
@@ -208,11 +137,17 @@ impl Plan {
 
         // Only a revision has a policy that could do a preparation.
         let has_policy = earlier.is_some() || next.is_some();
-        let waiting = if has_policy {
-            split_off_waiting(paths, &mut histories, next)
-        } else {
-            Vec::new()
-        };
+        let mut waiting = Vec::new();
+        for (link, application) in ReleaseRecords::read(&paths.state()).by_link() {
+            let wanted = next.map(|next| next.releases.get(&link));
+            if has_policy && let Some(held) = releases::split_off_waiting(&link, application, &mut histories, wanted) {
+                waiting.push((Preparation::Build(link.clone()), held));
+            }
+            if has_policy {
+                releases::switch_once(&link, &mut histories);
+            }
+            releases::keep_whole(&link, &mut histories);
+        }
 
         let effects = histories.iter().map(|history| &history.effects);
         let (taken_over, goals): (BTreeMap<_, _>, _) = goals(effects.clone(), earlier)

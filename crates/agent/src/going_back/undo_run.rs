@@ -4,7 +4,8 @@ use std::io;
 use std::path::PathBuf;
 
 use super::files::{Fate, LaterEdits, Obstacle};
-use super::plan::{History, Parameters, Plan};
+use super::history::History;
+use super::plan::{Parameters, Plan};
 use crate::changes::undo::{NetChange, ObjectChange, Restore, Undo};
 use dsau_base::sys::Paths;
 use dsau_transfer::state::AgentLock;

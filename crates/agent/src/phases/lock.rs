@@ -8,6 +8,7 @@ use bstr::ByteSlice;
 
 use super::ending::End;
 use super::{AgentRun, EarlyExit};
+use crate::releases::activity::Activity;
 use crate::reporting::report::{Level, Report};
 use dsau_base::sys::at::process_exists;
 use dsau_base::sys::wait;
@@ -113,7 +114,8 @@ impl AgentRun<'_> {
             }
 
             if options.pushed {
-                let deadline = deadline.get_or_insert_with(|| announce_wait(&mut parts.report, pid, now - since));
+                let deadline =
+                    deadline.get_or_insert_with(|| announce_wait(&mut parts.report, store.dir(), pid, now - since));
                 if Instant::now() < *deadline {
                     std::thread::sleep(POLL_INTERVAL);
                     continue;
@@ -121,6 +123,7 @@ impl AgentRun<'_> {
             }
 
             self.results.end = End::Busy;
+            name_activities(&mut parts.report, store.dir());
             parts.report.error(format_args!(
                 "Another cfagent (process {pid}) has been running for {minutes} minutes; nothing was done"
             ));
@@ -130,10 +133,17 @@ impl AgentRun<'_> {
 }
 
 /// Says that this run waits for another agent. Returns the deadline of the wait.
-fn announce_wait(report: &mut Report<'_>, pid: i32, seconds: i64) -> Instant {
+fn announce_wait(report: &mut Report<'_>, state: &Path, pid: i32, seconds: i64) -> Instant {
     let text = format_args!("Waiting for another cfagent (process {pid}, started {seconds} s ago)");
     report.say(Level::Silent, text);
+    name_activities(report, state);
     Instant::now() + PUSH_WAIT
+}
+
+fn name_activities(report: &mut Report<'_>, state: &Path) {
+    for activity in Activity::all(state) {
+        report.say(Level::Silent, activity.notice());
+    }
 }
 
 /// Sends SIGINT, SIGTERM and SIGKILL, each after two seconds.

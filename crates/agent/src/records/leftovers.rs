@@ -48,10 +48,13 @@ impl Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leftover {
     pub subject: Subject,
-    /// One line, which begins with `left behind`, `not undone` or `rewritten`.
+    /// One line, which begins with `left behind`, `not undone`, `rewritten` or `not migrated`.
     pub text: String,
     /// The leftover is a file that a rollback could not revert.
     pub is_unreverted: bool,
+    /// The leftover is a migration that a release is served without.
+    #[serde(skip)]
+    pub is_skipped_migration: bool,
     /// This run has added the leftover to the list.
     #[serde(skip)]
     pub is_new: bool,
@@ -76,6 +79,7 @@ impl Leftover {
             text: format!("left behind: {detail}"),
             detail,
             is_unreverted: false,
+            is_skipped_migration: false,
             is_new: false,
         }
     }
@@ -87,6 +91,7 @@ impl Leftover {
             text,
             detail: String::new(),
             is_unreverted: false,
+            is_skipped_migration: false,
             is_new,
         }
     }
@@ -116,6 +121,7 @@ impl Leftover {
             text: format!("not undone: {remnant}"),
             detail: String::new(),
             is_unreverted,
+            is_skipped_migration: false,
             is_new: false,
         }
     }
@@ -149,6 +155,13 @@ pub(super) fn add(state: &Path, leftovers: Vec<Leftover>) -> io::Result<()> {
         all.sort_by_key(|leftover| leftover.is_unreverted);
         all.drain(..all.len().saturating_sub(MAX_NOT_UNDONE));
     })
+}
+
+/// Stops listing something that a later revision has done again.
+pub fn forget_remnant(state: &Path, remnant: &Remnant) -> io::Result<()> {
+    let mut gone = not_undone(state);
+    gone.retain(|leftover| leftover.text == Leftover::not_undone(remnant).text);
+    forget_not_undone(state, &gone)
 }
 
 pub fn forget_not_undone(state: &Path, gone: &[Leftover]) -> io::Result<()> {

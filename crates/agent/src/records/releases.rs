@@ -10,12 +10,29 @@ use bstr::ByteVec;
 use serde::{Deserialize, Serialize};
 
 use super::leftovers::Leftover;
+use dsau_policy::release::{RELEASES_SUFFIX, with_suffix};
 use dsau_transfer::state::files::RELEASES;
 use dsau_transfer::state::{Store, key_of};
 
 /// Undoes [`key_of`].
 pub fn path_of(key: &str) -> PathBuf {
     OsString::from_vec(Vec::unescape_bytes(key)).into()
+}
+
+/// The directory that has the releases of the rule for `link`.
+pub fn releases_dir(link: &Path) -> PathBuf {
+    with_suffix(link, RELEASES_SUFFIX)
+}
+
+/// The ID of the release to which a link of the rule for `link` leads, if it has this target.
+pub fn id_of_target(link: &Path, target: &Path) -> Option<String> {
+    let name = target.strip_prefix(releases_dir(link)).ok()?.to_str()?;
+    (!name.is_empty() && !name.contains('/')).then(|| name.into())
+}
+
+/// The ID of the release that a link leads to on the disk.
+pub fn current_id(link: &Path) -> Option<String> {
+    id_of_target(link, &link.read_link().ok()?)
 }
 
 /// A directory of a release. Paths are below it, and escaped by [`key_of`].
@@ -32,6 +49,27 @@ pub struct Release {
     pub golden: BTreeSet<String>,
     /// The members that the build or the migration has changed, each with its state afterwards.
     pub rewritten: BTreeMap<String, String>,
+    /// The digest of the settings with which it was built; `None` from version 0.7.
+    pub settings: Option<String>,
+    /// The digest of the other settings that a run has last said it lacks.
+    pub lacks_settings: Option<String>,
+    /// The digest of those settings that `buildinput=` names; empty without that attribute.
+    pub inputs: String,
+    /// The `cfrun --rebuild` for which it was built, by its time.
+    pub rebuild: i64,
+    /// When it has last become current, in seconds since the epoch; 0 if it never has, or under version 0.7.
+    pub switched: i64,
+    /// The link has come here, and the services or the trial have not accepted that yet. If the link is elsewhere, they have rejected it.
+    pub is_unproved: bool,
+}
+
+/// A migration that the current release lacks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Skipped {
+    /// As in [`Application::migrations`].
+    pub key: String,
+    /// Its line among the leftovers; `None` if a shared database excuses it.
+    pub line: Option<String>,
 }
 
 /// A command that was started. If a run finds this, the agent that started it was killed.
@@ -54,8 +92,9 @@ pub struct Application {
     pub originals: BTreeSet<String>,
     /// Of the newest release whose migration has begun: when it was pushed.
     pub newest: i64,
-    /// The keys of the last migrations that need not run again, the oldest first.
+    /// The keys of the last migrations that have succeeded, the oldest first.
     pub migrations: Vec<String>,
+    pub skipped: Option<Skipped>,
     pub started: Option<Started>,
     /// The line that reports members which were changed after the build.
     pub drift: Option<String>,
@@ -112,14 +151,34 @@ impl ReleaseRecords {
 
     /// `new` has the lines that this run has added.
     pub fn leftovers(&self, new: &BTreeSet<String>) -> Vec<Leftover> {
+        let is_skip = |line: &String| self.applications.values().any(|one| one.skipped_line() == Some(line));
         self.lines
             .difference(&self.dismissed)
-            .map(|line| Leftover::other(line.clone(), new.contains(line)))
+            .map(|line| Leftover {
+                is_skipped_migration: is_skip(line),
+                ..Leftover::other(line.clone(), new.contains(line))
+            })
             .collect()
+    }
+
+    /// Notes that a trial has proved the releases that are current.
+    pub fn accept_current(state: &Path) -> io::Result<()> {
+        ReleaseRecords::update(state, |records| {
+            for (key, application) in &mut records.applications {
+                let current = current_id(&path_of(key));
+                if let Some(release) = current.and_then(|id| application.releases.get_mut(&id)) {
+                    release.is_unproved = false;
+                }
+            }
+        })
     }
 }
 
 impl Application {
+    pub fn skipped_line(&self) -> Option<&String> {
+        self.skipped.as_ref()?.line.as_ref()
+    }
+
     /// Whether the release with this ID was given the link for a shared path.
     pub fn had_link(&self, id: Option<&str>, rel: &[u8]) -> bool {
         id.and_then(|id| self.releases.get(id))

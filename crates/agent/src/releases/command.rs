@@ -1,32 +1,31 @@
 //! Runs the commands of a build or a migration in their release.
-//!
-//! A command outlives an agent that is killed. So its processes carry a mark in their environment, and the record of the release has that
-//! mark while they may run.
 
-use std::fs;
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use bstr::ByteSlice;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, geteuid};
+use bstr::BString;
+use nix::unistd::geteuid;
 
+use super::activity::{self, MARK};
 use super::directories::{cannot, make_for, open_releases};
 use super::{Account, Spec, environment, releases_dir};
 use crate::quiet_command::{self, Failed};
 use crate::records::releases::{Application, Started};
+use dsau_base::sys::clock;
 use dsau_base::sys::process::{Argv, Command};
-use dsau_base::sys::{clock, procfs};
 
-/// The variable that has the mark.
-const MARK: &str = "DSAU_RELEASE_STEP";
 /// The home directory, among the releases, for an account that cannot write to its own. Package managers keep their caches there.
 const SPARE_HOME: &str = "home";
-/// How long the processes of an interrupted build may take to end after SIGKILL.
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(100);
+/// Runs its argument so that the kernel kills that first if memory runs out, and not the release that serves.
+const FIRST_VICTIM: &str = r#"{ echo 1000 >/proc/self/oom_score_adj; } 2>/dev/null; exec /bin/sh -c "$1""#;
+/// Whether a build is still wanted is asked after a tenth of its time so far, within these limits.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -43,60 +42,118 @@ impl Step {
     }
 }
 
-/// Runs the commands of a step up to the first that fails. The outer error means that none was started, or that the record is wrong.
-pub fn run(state: &Path, spec: &Spec, account: &Account, step: Step) -> io::Result<Result<(), Failed>> {
-    let lines = if step == Step::Build {
-        &spec.build
-    } else {
-        &spec.migrate
-    };
-    if lines.is_empty() {
-        return Ok(Ok(()));
+/// The commands of one release.
+pub struct Commands<'a> {
+    pub state: &'a Path,
+    pub spec: &'a Spec,
+    pub account: &'a Account,
+    pub commit: Option<&'a str>,
+}
+
+impl Commands<'_> {
+    /// Runs the commands of a step up to the first that fails. Meanwhile `is_wanted` is called at times, and false kills them. The outer
+    /// error means that none was started, or that the record is wrong.
+    pub fn run(&self, step: Step, is_wanted: &mut dyn FnMut() -> bool) -> io::Result<Result<(), Failed>> {
+        let spec = self.spec;
+        let lines = if step == Step::Build {
+            &spec.build
+        } else {
+            &spec.migrate
+        };
+        if lines.is_empty() {
+            return Ok(Ok(()));
+        }
+
+        let started = Started {
+            mark: format!("{}-{}-{}", step.name(), std::process::id(), clock::now()),
+            is_migration: step == Step::Migration,
+        };
+        let env = self.environment(&started)?;
+        let commands = Vec::from_iter(lines.iter().map(|line| self.command(step, line, &env)));
+        Application::update(self.state, &spec.link, |application| {
+            application.started = Some(started.clone())
+        })?;
+        let result = run_while_wanted(&commands, &started, is_wanted);
+
+        // A failed build may have filled the disk, and its failure is the one to report.
+        let recorded = Application::update(self.state, &spec.link, |application| application.started = None);
+        if matches!(result, Ok(Ok(()))) {
+            recorded?;
+        }
+        result
     }
 
-    let started = Started {
-        mark: format!("{}-{}-{}", step.name(), std::process::id(), clock::now()),
-        is_migration: step == Step::Migration,
-    };
-    let mut env = vec![
-        ("HOME".into(), home(spec, account)?.into()),
-        ("USER".into(), account.name.as_str().into()),
-        ("LOGNAME".into(), account.name.as_str().into()),
-        ("PWD".into(), spec.dir().into()),
-    ];
-    for path in &spec.environment {
-        // The link still leads to the old release.
-        let path = path
-            .strip_prefix(&spec.link)
-            .map_or(path.clone(), |rel| spec.dir().join(rel));
-        env.extend(environment::read(&path).map_err(cannot("read", &path))?);
+    fn environment(&self, started: &Started) -> io::Result<Vec<(OsString, OsString)>> {
+        let Commands { spec, account, .. } = self;
+        let mut env = vec![
+            ("HOME".into(), home(spec, account)?.into()),
+            ("USER".into(), account.name.as_str().into()),
+            ("LOGNAME".into(), account.name.as_str().into()),
+            ("PWD".into(), spec.dir().into()),
+            ("DSAU_RELEASE".into(), spec.id.as_str().into()),
+        ];
+        env.extend(self.commit.map(|commit| ("DSAU_COMMIT".into(), commit.into())));
+        for path in &spec.environment {
+            // The link still leads to the old release.
+            let path = path
+                .strip_prefix(&spec.link)
+                .map_or(path.clone(), |rel| spec.dir().join(rel));
+            env.extend(environment::read(&path).map_err(cannot("read", &path))?);
+        }
+        env.push((MARK.into(), started.mark.as_str().into()));
+        Ok(env)
     }
-    env.push((MARK.into(), started.mark.as_str().into()));
 
-    Application::update(state, &spec.link, |application| {
-        application.started = Some(started.clone())
-    })?;
-    let changes_ids = geteuid().is_root() && (spec.owner.is_some() || spec.group.is_some());
-    let result = lines.iter().try_for_each(|line| {
-        let command = Command {
+    fn command(&self, step: Step, line: &BString, env: &[(OsString, OsString)]) -> Command {
+        let Commands { spec, account, .. } = self;
+        let argv = match step {
+            Step::Build => {
+                let words = ["/bin/sh", "-c", FIRST_VICTIM, "sh"].map(BString::from);
+                Argv::Direct([&words[..], std::slice::from_ref(line)].concat())
+            }
+            Step::Migration => Argv::Shell(line.clone()),
+        };
+        let changes_ids = geteuid().is_root() && (spec.owner.is_some() || spec.group.is_some());
+        Command {
             timeout: Some(spec.timeout),
             umask: Some(0o022),
             uid: changes_ids.then_some(account.uid),
             gid: changes_ids.then_some(account.gid),
             groups: account.groups.clone(),
             chdir: Some(spec.dir()),
-            env: env.clone(),
-            ..Command::new(Argv::Shell(line.clone()))
-        };
-        quiet_command::run(&command).map(drop)
-    });
-
-    // A failed build may have filled the disk, and its failure is the one to report.
-    let recorded = Application::update(state, &spec.link, |application| application.started = None);
-    if result.is_ok() {
-        recorded?;
+            env: env.to_vec(),
+            ..Command::new(argv)
+        }
     }
-    Ok(result)
+}
+
+/// The commands run in a thread of their own, so that their output is read while `is_wanted` waits for the master.
+fn run_while_wanted(
+    commands: &[Command],
+    started: &Started,
+    is_wanted: &mut dyn FnMut() -> bool,
+) -> io::Result<Result<(), Failed>> {
+    let began = Instant::now();
+    let is_ended = &AtomicBool::new(false);
+    let (sender, receiver) = mpsc::channel();
+    std::thread::scope(|scope| {
+        std::thread::Builder::new().spawn_scoped(scope, move || {
+            let mut wanted = commands.iter().take_while(|_| !is_ended.load(Ordering::Relaxed));
+            sender.send(wanted.try_for_each(|command| quiet_command::run(command).map(drop)))
+        })?;
+
+        loop {
+            match receiver.recv_timeout((began.elapsed() / 10).clamp(MIN_INTERVAL, MAX_INTERVAL)) {
+                Ok(result) => return Ok(result),
+                Err(RecvTimeoutError::Disconnected) => return Err(io::Error::other("its command has no result")),
+                Err(RecvTimeoutError::Timeout) if is_ended.load(Ordering::Relaxed) || !is_wanted() => {
+                    is_ended.store(true, Ordering::Relaxed);
+                    activity::kill_all(started);
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+            }
+        }
+    })
 }
 
 fn home(spec: &Spec, account: &Account) -> io::Result<PathBuf> {
@@ -119,39 +176,4 @@ fn home(spec: &Spec, account: &Account) -> io::Result<PathBuf> {
         make_for(&releases, name.as_str().into(), 0o700, account)?;
     }
     Ok(releases_dir(&spec.link).join(name))
-}
-
-/// Ends the build that a killed agent has left running. A migration is not interrupted, so this waits for it.
-pub fn end_interrupted(started: &Started, spec: &Spec) -> io::Result<()> {
-    let variable = format!("{MARK}={}", started.mark);
-    let is_marked = |pid: &i32| {
-        fs::read(format!("/proc/{pid}/environ"))
-            .is_ok_and(|all| all.split_str("\0").any(|one| one == variable.as_bytes()))
-    };
-
-    let limit = if started.is_migration {
-        spec.timeout
-    } else {
-        KILL_TIMEOUT
-    };
-    let deadline = Instant::now() + limit;
-    loop {
-        let marked: Vec<_> = procfs::processes()
-            .map(|process| process.pid)
-            .filter(is_marked)
-            .collect();
-        let Some(first) = marked.first() else { return Ok(()) };
-        if Instant::now() >= deadline {
-            return Err(io::Error::other(format!(
-                "process {first} of an interrupted run has not ended"
-            )));
-        }
-        if !started.is_migration {
-            for &pid in &marked {
-                // The process may have ended by itself.
-                let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-            }
-        }
-        std::thread::sleep(POLL);
-    }
 }

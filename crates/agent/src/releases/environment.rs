@@ -9,7 +9,7 @@ use std::str::Chars;
 
 use super::directories::follow_links;
 
-const MAX_BYTES: u64 = 1 << 20;
+pub(super) const MAX_BYTES: u64 = 1 << 20;
 
 pub(super) fn read(path: &Path) -> io::Result<Vec<(OsString, OsString)>> {
     // A link of another user could lead to a file that only root may read.
@@ -28,7 +28,7 @@ pub(super) fn read(path: &Path) -> io::Result<Vec<(OsString, OsString)>> {
 }
 
 /// The error is the number of an invalid line. systemd would skip it, and the build would then run with a setting missing.
-fn parse(text: &str) -> Result<Vec<(String, String)>, usize> {
+pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, usize> {
     let text = text.replace("\r\n", "\n");
     let mut rest = text.chars().peekable();
     let mut variables = Vec::new();

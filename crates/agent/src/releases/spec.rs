@@ -6,10 +6,14 @@ use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
+use crate::records::releases::releases_dir;
 use crate::rules::promise::{BadAttr, BytesPath, Job};
 use crate::run::Query;
 use crate::run::releases::{Layout, Offer};
-use dsau_policy::release::{RELEASES_SUFFIX, SHARED_SUFFIX, is_valid_path, is_valid_shared_path, with_suffix};
+use dsau_policy::release::{
+    OWN_DATABASE, SHARED_SUFFIX, is_valid_build_input, is_valid_database, is_valid_path, is_valid_shared_path,
+    with_suffix,
+};
 use dsau_transfer::fsx::Kind;
 
 /// The time limit of each command, unless the rule has one. The agent as a whole counts as stuck after two hours.
@@ -29,25 +33,44 @@ pub enum SharedKind {
 pub struct Spec {
     /// The path of the rule.
     pub link: PathBuf,
+    /// That of the first build, until `choice` has chosen one. Further builds have `.2` and so on appended.
     pub id: String,
     pub owner: Option<BString>,
     pub group: Option<BString>,
     pub build: Vec<BString>,
     pub migrate: Vec<BString>,
+    pub database: Database,
     pub environment: Vec<PathBuf>,
+    /// The variables and files of `buildinput=`.
+    pub inputs: Vec<BString>,
     /// The shared paths and the initial members. None is below another.
     pub shared: BTreeMap<BString, SharedKind>,
     pub timeout: Duration,
 }
 
-/// The directory that has the releases of the rule for `link`.
-pub fn releases_dir(link: &Path) -> PathBuf {
-    with_suffix(link, RELEASES_SUFFIX)
+/// Which hosts use the database that `migrate=` changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Database {
+    Undeclared,
+    Own,
+    /// All hosts that have this name.
+    Shared(String),
 }
 
-/// Whether a link with this target has been made by the rule for `link`.
-pub fn is_link_to_release(link: &Path, target: &Path) -> bool {
-    target.parent() == Some(&releases_dir(link))
+impl Database {
+    /// The value of `database=`, or the empty text.
+    pub fn name(&self) -> &str {
+        match self {
+            Database::Undeclared => "",
+            Database::Own => OWN_DATABASE,
+            Database::Shared(name) => name,
+        }
+    }
+}
+
+/// The part of an ID that all builds of one release have in common.
+pub fn stem_of(id: &str) -> &str {
+    id.split_once('.').map_or(id, |(stem, _)| stem)
 }
 
 impl Spec {
@@ -92,6 +115,18 @@ impl Spec {
             environment.push(path.as_path().to_path_buf());
         }
 
+        let inputs = Vec::from_iter(lists("buildinput"));
+        if let Some(input) = inputs.iter().find(|input| !is_valid_build_input(input)) {
+            return Err(invalid("buildinput", input));
+        }
+
+        let database = match query.value(job, "database") {
+            None => Database::Undeclared,
+            Some(name) if name == OWN_DATABASE => Database::Own,
+            Some(name) if is_valid_database(&name) => Database::Shared(name.to_string()),
+            Some(name) => return Err(invalid("database", &name)),
+        };
+
         let timeout = match query.value(job, "timeout") {
             None => TIMEOUT,
             Some(value) => match value.to_str_lossy().parse::<u32>() {
@@ -107,17 +142,19 @@ impl Spec {
             group: query.value(job, "group"),
             build: query.values(job, "build"),
             migrate: query.values(job, "migrate"),
+            database,
             environment,
+            inputs,
             shared: topmost(&shared),
             timeout,
         };
-        let inputs = [
+        let lists = [
             Vec::from_iter(spec.owner.clone()),
             Vec::from_iter(spec.group.clone()),
             spec.build.clone(),
             Vec::from_iter(spec.shared.keys().cloned()),
         ];
-        spec.id = digest(offer, &inputs)[..ID_DIGITS].into();
+        spec.id = digest(offer, &lists)[..ID_DIGITS].into();
         Ok(spec)
     }
 

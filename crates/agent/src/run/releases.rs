@@ -8,10 +8,11 @@ use std::rc::Rc;
 use bstr::ByteSlice;
 
 use super::Query;
+use crate::records::releases::Skipped;
 use crate::rules::promise::{BytesPath, Job};
 use dsau_policy::Section;
 use dsau_policy::release::{RELEASES_SUFFIX, SHARED_SUFFIX, with_suffix};
-use dsau_transfer::fsx::Manifest;
+use dsau_transfer::fsx::{Entry, Manifest, Revision};
 
 /// What one class directory has for a release. Paths are below the top of the download.
 #[derive(Debug)]
@@ -77,8 +78,7 @@ pub(crate) struct Current {
     pub id: String,
     pub layout: Layout,
     pub offer: Rc<Offer>,
-    /// The key of a migration that was left out, because the host is behind.
-    pub skipped_migration: Option<String>,
+    pub skipped: Option<Skipped>,
 }
 
 /// All keys are paths of rules.
@@ -88,6 +88,10 @@ pub(crate) struct ReleaseState {
     pub is_listed: bool,
     /// An error says why a download cannot be used.
     pub offers: BTreeMap<PathBuf, Result<Rc<Offer>, &'static str>>,
+    /// True in the first of the two rounds, which takes only the releases that need no build, migration or switch.
+    pub is_early: bool,
+    /// The releases whose promises have begun.
+    pub begun: BTreeSet<PathBuf>,
     /// The services of these releases must not load their other changes either.
     pub failed: BTreeSet<PathBuf>,
     pub current: BTreeMap<PathBuf, Current>,
@@ -108,6 +112,22 @@ impl ReleaseState {
                 .iter()
                 .all(|part| lacks(&part.members) && lacks(&part.golden))
         })
+    }
+}
+
+/// Whether the master has pushed another release since it gave this revision to the host. `top` is the entry of the download.
+pub(crate) fn is_superseded(top: &Entry, revision: &Revision) -> bool {
+    Revision::ORDERED.contains(&revision.generation) && i128::from(revision.generation) * 1000 < top.ctime
+}
+
+impl Offer {
+    /// The top of the download at the source.
+    pub fn top(&self) -> &Path {
+        let has_members = |part: &&OfferedPart| part.members.get(0).is_some_and(|top| top.download_depth().is_some());
+        self.parts
+            .iter()
+            .find(has_members)
+            .map_or(Path::new(""), |part| &part.from)
     }
 }
 

@@ -201,22 +201,34 @@ impl Schedule {
         }
     }
 
-    /// Carries out `services:`, with `releases:` in between: a migration may need a service, and a service its release.
+    /// Carries out `services:`, with `releases:` in between: a migration may need a service, and a service its release. The releases that
+    /// are in place have a round of their own, so that their services do not wait for the build of another.
     fn services_and_releases(&mut self, run: &mut Run<'_>) {
         let releases = self.actions.releases;
         if run.query.rules(releases.section).is_empty() {
             return self.services(run);
         }
 
-        let mut waiting = (self.actions.services_of_releases)(run);
-        waiting.retain(|id| self.done.insert(*id));
-        self.services(run);
+        let mut waiting = Vec::new();
+        for is_early in [true, false] {
+            let mut still_waiting = (self.actions.services_of_releases)(run);
+            let has_news = is_early || waiting.iter().any(|id| !still_waiting.contains(id));
+            self.done.retain(|id| !waiting.contains(id));
+            still_waiting.retain(|id| self.done.insert(*id));
+            waiting = still_waiting;
+            if has_news {
+                self.services(run);
+            }
 
-        if run.query.options.excludes(releases.name) {
-            self.left_out.push(releases.name.into());
-        } else if run.effects.stop.is_none() {
-            self.run_action(run, releases);
-            self.follow_up(run);
+            run.effects.state.releases.is_early = is_early;
+            if run.query.options.excludes(releases.name) {
+                self.left_out.push(releases.name.into());
+                break;
+            }
+            if run.effects.stop.is_none() && !self.jobs(run, releases).is_empty() {
+                self.run_action(run, releases);
+                self.follow_up(run);
+            }
         }
 
         self.done.retain(|id| !waiting.contains(id));

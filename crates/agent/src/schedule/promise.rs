@@ -102,7 +102,8 @@ impl Schedule {
         let minutes = self.if_elapsed(run, job);
         let key = lock_key(run, action.operator, job);
         let now = run.query.now.timestamp().as_second();
-        let is_urgent = run.is_pushed() || run.effects.state.is_resumed || run.effects.state.trial.is_due();
+        let is_asked = run.is_pushed() || run.query.options.migrate.is_some();
+        let is_urgent = is_asked || run.effects.state.is_resumed || run.effects.state.trial.is_due();
         // A recent lock skips the promise, with three exceptions: the run is urgent, the promise copies files of a revision, or it is
         // a release step. The functions below give the reasons.
         if let Some(elapsed) = run.effects.state.elapsed(&key, now)

@@ -1,4 +1,4 @@
-//! Asks a host whether its services with `drain=` take requests, and whether a revision would drain them.
+//! Asks a host whether its services with `drain=` take requests, whether a revision would drain them, and whether it runs a migration.
 
 use std::collections::BTreeSet;
 
@@ -59,6 +59,20 @@ impl Run<'_> {
             }
         }
         Some(Health { worst: worst?, serving })
+    }
+
+    /// Asks a host by `cfagent --activity` whether it runs the migration of `link`. `None` if it does not answer. An agent that is too old
+    /// for the question only shows that its host is back.
+    pub(crate) fn is_migrating(&self, host: usize, link: &str) -> Option<bool> {
+        let expected = format!("migrating: {link}");
+        let mut is_migrating = false;
+        let mut remote = self.connect(host).ok()?;
+        remote
+            .exec(&["--activity".into()], &[], &mut |line| {
+                is_migrating |= *line == expected
+            })
+            .ok()?;
+        Some(is_migrating)
     }
 
     /// The services that a run of this revision would drain, by a dry run. The revision must be on offer. The error says why the

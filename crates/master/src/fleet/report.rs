@@ -40,6 +40,9 @@ pub struct RunReport {
     /// The agent obeys `releases:`, and `initial` of downloads.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_releases: bool,
+    /// The agent obeys `database=`, `buildinput=` and `cfrun --rebuild`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_databases: bool,
     /// The agent evaluates derived values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_derived_values: bool,
@@ -124,11 +127,14 @@ pub struct RunReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Leftover {
-    /// One line, which begins with `left behind` or `not undone`.
+    /// One line, which begins with `left behind`, `not undone`, `rewritten` or `not migrated`.
     pub text: String,
     /// It makes its host fail: a file that a rollback on a strict site could not revert.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_failure: bool,
+    /// It keeps its host from being in sync: a release is served without its migration.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_skipped_migration: bool,
     /// The run has found it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
@@ -210,7 +216,7 @@ impl RunReport {
         let mut all = Vec::from_iter(all);
         let mut room = MAX_LEFTOVER_BYTES;
         self.leftover_count = self.leftover_count.max(all.len() as u64);
-        all.sort_by_key(|leftover| (!leftover.is_failure, !leftover.is_new));
+        all.sort_by_key(|leftover| (!leftover.is_failure, !leftover.is_skipped_migration, !leftover.is_new));
 
         self.leftovers = Vec::new();
         for mut leftover in all {

@@ -140,6 +140,10 @@ impl Evidence<'_> {
             return (HostState::Failing, "a rollback could not revert a file".into());
         }
 
+        if report.leftovers.iter().any(|leftover| leftover.is_skipped_migration) {
+            return (HostState::Behind, "it has skipped a migration".into());
+        }
+
         match self.lag(stored) {
             Ok(Some(why)) => (HostState::Behind, why),
             Err(why) => (HostState::Unknown, why),

@@ -46,7 +46,7 @@ pub(crate) use log::{MAX_PATHS, file_of};
 pub(crate) use recent::RecentTrees;
 pub(crate) use stamp::{FileStamp, stamp_of};
 pub(crate) use tree::{
-    CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeObject, WORLD_READ,
+    CLIENTS, MASTER_ONLY, MAX_POLICY, MEMBERS, ObjectKind, RECIPIENTS, Rebuild, SECRET_SUFFIX, TreeObject, WORLD_READ,
     WORLD_SEARCH, path_of, place_of,
 };
 

@@ -153,7 +153,7 @@ impl TreeState {
         }
         drop(entries);
         let objects = objects.into_iter().collect();
-        (TreeState { objects }, unknown)
+        (TreeState { objects, rebuild: None }, unknown)
     }
 
     /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.

@@ -38,6 +38,18 @@ pub(crate) const MAX_POLICY: u64 = 32 << 20;
 pub struct TreeState {
     #[serde(deserialize_with = "dense_map")]
     pub(crate) objects: Shared<BTreeMap<String, TreeObject>>,
+    /// What `cfrun --rebuild` has asked for. It belongs to this one revision, and is no file of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rebuild: Option<Rebuild>,
+}
+
+/// The order to build a release again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Rebuild {
+    /// The path of its rule.
+    pub link: String,
+    /// In nanoseconds since the epoch.
+    pub at: i64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -301,6 +313,7 @@ impl TreeState {
             |(key, object): (&String, &TreeObject)| Some((key.strip_prefix(&prefix)?.to_string(), object.clone()));
         TreeState {
             objects: self.objects.range(prefix.clone()..).map_while(inside).collect(),
+            rebuild: None,
         }
     }
 
@@ -349,6 +362,9 @@ impl TreeState {
                 hasher.update(&buffer);
                 buffer.clear();
             }
+        }
+        if let Some(Rebuild { link, at }) = &self.rebuild {
+            buffer.extend_from_slice(format!("\0{link}\0{at}").as_bytes());
         }
         hasher.update(&buffer).finalize().to_hex()[..32].to_string()
     }

@@ -88,6 +88,7 @@ impl PushLog {
     /// Updates the cache after `frozen` was recorded as a revision whose stored tree is `stored`.
     pub(super) fn cache_stamps(&self, frozen: &TreeState, stored: &TreeState) -> io::Result<()> {
         let restamped = TreeState {
+            rebuild: None,
             objects: frozen
                 .objects
                 .iter()

@@ -51,11 +51,11 @@ use std::path::Path;
 
 use bstr::BString;
 
-use crate::calls::{CallResult, Connector, Progress as CallProgress, Run};
+use crate::calls::{CallResult, Connector, Run};
 use crate::checkout::{Gap, GitError};
 use crate::downloads::DownloadStore;
 use crate::history::{Mark, Push, TreeState};
-use crate::rollout::{Batches, DrainLimit, Event, Rollout, RolloutError, Stopped, may_have_migrated};
+use crate::rollout::{Batches, DrainLimit, Event, Migrations, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_base::sys::memory::release_free_heap;
@@ -105,6 +105,8 @@ pub struct Request<'a> {
     pub is_checked: bool,
     /// See [`Push::defines`].
     pub defines: &'a [String],
+    /// The path of a built release that the hosts must build again.
+    pub rebuild: Option<&'a str>,
 }
 
 /// Something that a push does only if the administrator agrees.
@@ -249,6 +251,10 @@ pub enum PushError {
     PolicyChanged,
     #[error("{}", .0.message)]
     TooOld(&'static Lack, Vec<String>),
+    #[error("no host of this push has a built release at {0}")]
+    NoRelease(String),
+    #[error("this push would serve {link} before its migration, which {leader} runs")]
+    NoMigration { link: String, leader: String },
     #[error(transparent)]
     Refused(Doubt),
     #[error(transparent)]
@@ -283,6 +289,7 @@ pub struct Prepared<'a> {
     /// That of the request, unless the push has become a rollout.
     pace: Pace,
     superseded: arrivals::Superseded,
+    migrations: Migrations,
 }
 
 impl Drop for Prepared<'_> {
@@ -315,6 +322,7 @@ impl<'a> Prepared<'a> {
             is_repeatable: false,
             pace: request.pace,
             superseded: arrivals::Superseded::default(),
+            migrations: Migrations::default(),
             limits_drains: matches!(request.kind, Kind::Rollback(_)) && request.pace != Pace::Preview,
         };
 
@@ -436,11 +444,9 @@ impl<'a> Prepared<'a> {
             };
             // The skipped hosts that keep their revisions, because they would get a change that no host has tested.
             let mut withheld = HashSet::<usize>::new();
-            let mut has_migrated = false;
-            let ended = rollout.run(staging, &mut |event| {
-                if let Event::Call(CallProgress::Ended(_, result)) = &event {
-                    has_migrated |= may_have_migrated(result);
-                }
+            let mut has_batches = false;
+            let ended = rollout.run(staging, &mut self.migrations, &mut |event| {
+                has_batches |= matches!(event, Event::Batch(..));
                 if let Event::Unproved {
                     hosts,
                     is_withheld: true,
@@ -450,12 +456,17 @@ impl<'a> Prepared<'a> {
                     withheld.extend(hosts);
                 }
                 observe(event);
-            })?;
+            });
 
-            if ended.is_some() && !has_migrated {
-                // After an error, hosts that catch up only leave out a migration that they could have run.
+            // After an error in these records, hosts only skip a migration that they could have run, and say so.
+            let is_taken_back = matches!(ended, Ok(Some(_))) || (ended.is_err() && !has_batches);
+            let _ = self
+                .migrations
+                .forget_unused(self.master, |host| is_taken_back || withheld.contains(&host));
+            if is_taken_back && !self.migrations.has_begun() {
                 let _ = self.superseded.undo(&DownloadStore::of(self.master));
             }
+            let ended = ended?;
 
             // The history must not list the withheld hosts as moved.
             if let Some(number) = self.number

@@ -15,7 +15,7 @@ use crate::registry::Registry;
 use crate::registry::access::Site;
 use crate::staging::{Staging, StagingError};
 use dsau_base::text::normalized_host_name;
-use dsau_policy::facts::{RELEASES_CLASS, ROLES_CLASS};
+use dsau_policy::facts::{DATABASES_CLASS, RELEASES_CLASS, ROLES_CLASS};
 use dsau_policy::role_paths::{RolePart, RolePath, description_of_role};
 use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section};
 
@@ -112,7 +112,30 @@ const LACKS: &[Lack] = &[
                 })
         }),
     },
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for database=, buildinput= and --rebuild",
+        remedy: REPORT,
+        is_known: |report| report.knows_databases,
+        is_used: |uses| uses.has_newer_releases(),
+        is_needed: None,
+    },
+    Lack {
+        message: "these hosts would read a rule in releases:, but their dsau is too old for database=, buildinput= and --rebuild",
+        remedy: REPORT,
+        is_known: |report| report.knows_databases,
+        is_used: |uses| uses.has_newer_releases(),
+        is_needed: Some(|uses, site, host| {
+            uses.reads(DATABASES_CLASS, site, host, |classes| {
+                let reads = |name: &&str| uses.outline.reads_attribute(name, classes);
+                NEWER_ATTRIBUTES.iter().any(reads)
+                    || (uses.has_rebuild && uses.outline.reads_section(Section::Releases, classes))
+            })
+        }),
+    },
 ];
+
+/// The attributes of `releases:` that version 0.7 rejects.
+const NEWER_ATTRIBUTES: [&str; 2] = ["database", "buildinput"];
 
 /// Versions 0.2 and 0.3 do not know the values of a site. That refuses no push, but such an agent skips the rules that use them.
 pub(super) fn knows_values(report: &RunReport) -> bool {
@@ -132,6 +155,7 @@ struct Uses<'a> {
     has_downloads: bool,
     /// A download has a key that version 0.6 rejects.
     has_newer_keys: bool,
+    has_rebuild: bool,
 }
 
 impl<'a> Uses<'a> {
@@ -159,6 +183,7 @@ impl<'a> Uses<'a> {
                 .iter()
                 .filter(|role| frozen.objects.contains_key(&description_of_role(role)))
                 .collect(),
+            has_rebuild: frozen.rebuild.is_some(),
             has_downloads: !downloads.is_empty(),
             has_newer_keys: downloads
                 .values()
@@ -170,6 +195,10 @@ impl<'a> Uses<'a> {
                 .map(|(path, _)| path)
                 .collect(),
         }
+    }
+
+    fn has_newer_releases(&self) -> bool {
+        self.has_rebuild || NEWER_ATTRIBUTES.iter().any(|name| self.outline.has_attribute(name))
     }
 
     fn is_any_served(&self, paths: &[BString], site: &Site<'_>, host: KnownHost<'_>) -> bool {

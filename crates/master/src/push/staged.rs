@@ -1,14 +1,18 @@
 //! A push with staging: the tree of its source becomes the revision of its hosts.
 
+use std::path::Path;
+
 use super::deployed::Deployed;
 use super::site::Checked;
 use super::{Doubt, Kind, Notice, Operator, Origin, Pace, Prepared, PushError, Request, Source, SourceError};
-use crate::history::{HostMove, MEMBERS, Push, TreeState};
+use crate::history::{HostMove, MEMBERS, Push, Rebuild, TreeState};
 use crate::rollout::Migrations;
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
+use dsau_base::sys::clock;
 use dsau_base::text::same_host;
 use dsau_policy::SiteRules;
 use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::key_of;
 
 impl Request<'_> {
     /// The hosts of the push, or `None` if it is for all hosts.
@@ -111,7 +115,11 @@ impl Prepared<'_> {
             operator.tell(Notice::Ignored(&ignored));
         }
 
-        let (frozen, checked) = self.freeze(staging, source, request, operator)?;
+        let (mut frozen, checked) = self.freeze(staging, source, request, operator)?;
+        frozen.rebuild = request.rebuild.map(|link| Rebuild {
+            link: key_of(link.as_bytes()),
+            at: i64::try_from(clock::now()).unwrap_or_default(),
+        });
         self.rules = staging.outline(&frozen).site_rules();
         let mut uncommitted = source.uncommitted();
         if !uncommitted.is_empty() {
@@ -130,6 +138,8 @@ impl Prepared<'_> {
         {
             operator.tell(Notice::RollbackSpreads(revision, &hosts));
         }
+
+        self.plan_migrations(staging, (&frozen, source.dir()), request, operator)?;
 
         // Record the push in the history. A dry run only needs a revision to offer. In a move, 0 stands for the new revision.
         let before = request
@@ -158,6 +168,7 @@ impl Prepared<'_> {
             self.candidate(source, &frozen).map_err(PushError::History)?
         } else {
             self.superseded = super::arrivals::record(staging, &frozen).map_err(StagingError::from)?;
+            self.migrations.record(self.master).map_err(StagingError::from)?;
             self.record(entry, &frozen).map_err(StagingError::from)?
         };
 
@@ -167,7 +178,7 @@ impl Prepared<'_> {
         if source.is_from_checkout() {
             plan.set_checkout(number);
         }
-        if self.pace == Pace::AtOnce && !Migrations::new(staging, &plan, request.hosts).is_empty() {
+        if self.pace == Pace::AtOnce && self.migrations.needs_order() {
             self.pace = Pace::Batches;
             let log = self.master.push_log().map_err(PushError::History)?;
             log.amend(number, |push| push.stopped = true)
@@ -194,6 +205,31 @@ impl Prepared<'_> {
         self.start(staging, plan, request)?;
         if request.pace != Pace::Preview {
             operator.tell(Notice::Pushing(revision.number, &commit));
+        }
+        Ok(())
+    }
+
+    /// Finds the migrations of a frozen tree, whose files are in a directory. Fails if the hosts cannot do what the request asks.
+    fn plan_migrations(
+        &mut self,
+        staging: &Staging<'_>,
+        tree: (&TreeState, &Path),
+        request: &Request<'_>,
+        operator: &mut dyn Operator,
+    ) -> Result<(), PushError> {
+        self.migrations = Migrations::new(staging, tree, request.hosts, request.managed).map_err(StagingError::from)?;
+        if let Some(Rebuild { link, .. }) = &tree.0.rebuild
+            && !self.migrations.has_link(link)
+        {
+            return Err(PushError::NoRelease(link.clone()));
+        }
+
+        if let Some((link, leader)) = self.migrations.missing().cloned() {
+            let error = PushError::NoMigration { link, leader };
+            if request.pace != Pace::Preview {
+                return Err(error);
+            }
+            operator.tell(Notice::Trouble(&error));
         }
         Ok(())
     }
@@ -260,8 +296,9 @@ impl Prepared<'_> {
     /// frozen tree. Otherwise it gets the number 0.
     fn candidate(&self, source: &Source, frozen: &TreeState) -> std::io::Result<Revision> {
         let log = self.master.push_log()?;
+        let is_same = |tree: TreeState| tree.rebuild == frozen.rebuild && tree.changes(frozen).is_empty();
         if let Origin::Revision(number) = *source.origin()
-            && log.tree_or_empty(number).changes(frozen).is_empty()
+            && is_same(log.tree_or_empty(number))
         {
             return Ok(Revision {
                 number,
@@ -271,7 +308,7 @@ impl Prepared<'_> {
         }
 
         match log.pushes()?.last() {
-            Some(last) if log.newest()?.changes(frozen).is_empty() => log.revision(last.number, frozen),
+            Some(last) if is_same(log.newest()?) => log.revision(last.number, frozen),
             _ => Ok(Revision {
                 id: frozen.id(),
                 ..Revision::default()

@@ -1,152 +1,348 @@
-//! The hosts that would run a new migration (`migrate=` of `releases:`). The first host of each runs it alone, after the hosts that are
-//! listed before it, since one of those may have the database.
+//! The migrations of a push (`migrate=` of `releases:`). For each database, one host runs a new migration first and alone, after the hosts
+//! that are listed before it, since one of those may have the database. A *follower* gets the same release without `migrate=`, and waits.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::io;
+use std::path::Path;
 
-use bstr::{BString, ByteSlice};
-
+use super::RolloutError;
+use super::applications::{Application, Applications};
+use crate::Master;
 use crate::calls::CallResult;
-use crate::downloads;
-use crate::history::{class_of, place_of};
-use crate::registry::access::Site;
-use crate::staging::{Plan, Staging};
+use crate::databases::{DatabaseId, Databases, Migrating};
+use crate::fleet::PromiseNote;
+use crate::history::TreeState;
+use crate::staging::Staging;
+use dsau_base::sys::clock;
 use dsau_base::text::normalized_host_name;
-use dsau_policy::footprint::path_pattern;
-use dsau_policy::{Membership, Outline};
-use dsau_transfer::fsx::matches;
+use dsau_policy::Membership;
 
-/// A command, and the release for which it runs.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Migration {
-    /// The path of the download in the site, and its key.
-    path: BString,
-    key: String,
-    command: BString,
+/// The built releases of one host of a push.
+#[derive(Default)]
+struct Host {
+    /// As the records have it.
+    name: String,
+    before: Vec<Application>,
+    after: Vec<Application>,
+    /// Its new migrations that no host of their database has completed yet.
+    pending: Vec<Application>,
 }
 
-/// A revision that has rules with `migrate=`.
-struct Migrating {
-    outline: Arc<Outline>,
-    groups: BTreeSet<String>,
-    /// The keys of its downloads, by their paths in the site.
-    downloads: BTreeMap<BString, String>,
+impl Host {
+    /// The releases or commands that it has not had before, for databases that it may share.
+    fn arriving(&self) -> impl Iterator<Item = &Application> {
+        self.after
+            .iter()
+            .filter(|new| !new.database.is_own() && !self.before.iter().any(|old| old.is_like(new)))
+    }
+
+    fn new_migrations(&self) -> impl Iterator<Item = &Application> {
+        self.arriving().filter(|new| new.migrates())
+    }
+
+    /// The new releases that it does not migrate itself.
+    fn followed(&self) -> impl Iterator<Item = &Application> {
+        self.arriving()
+            .filter(|new| !new.migrates() && self.before.iter().all(|old| old.key != new.key))
+    }
 }
 
-impl Migrating {
-    fn of(staging: &Staging<'_>, revision: u64) -> Option<Migrating> {
-        let tree = staging.tree_of(revision).ok()?;
-        let outline = staging.outline(&tree);
-        if !outline.has_attribute("migrate") {
-            return None;
+/// Whether a follower must wait for a migration.
+fn precedes(migration: &Application, followed: &Application) -> bool {
+    migration.migrates() && migration.key == followed.key && migration.database.may_be(&followed.database)
+}
+
+/// Hosts are indices into those of the push.
+#[derive(Default)]
+pub(crate) struct Migrations {
+    hosts: Vec<Host>,
+    /// A follower whose migration only a host outside of the push has: the path of the rule, and that host.
+    missing: Option<(String, String)>,
+    /// The records before this push.
+    earlier: Databases,
+    /// The hosts that an earlier push has lost, and then those of this one.
+    migrating: Migrating,
+    /// The databases for which a migration may have begun in this push.
+    begun: BTreeSet<DatabaseId>,
+}
+
+impl Migrations {
+    /// For a push of the tree `frozen`, whose files are in `dir`, to the hosts `names`.
+    pub fn new(
+        staging: &Staging<'_>,
+        (frozen, dir): (&TreeState, &Path),
+        names: &[&str],
+        managed: &[&str],
+    ) -> io::Result<Migrations> {
+        let mut migrations = Migrations::default();
+        let Some(pushed) = Applications::of(staging, frozen, Some((dir, managed))) else {
+            return Ok(migrations);
+        };
+
+        let mut revisions = HashMap::new();
+        let mut host_of = |name: &str| {
+            let revision = staging.targets().revision_of(name).number;
+            let read = || Applications::of(staging, &staging.master().tree_or_empty(revision), None);
+            let present = revisions.entry(revision).or_insert_with(read).as_ref();
+            let mut host = Host {
+                name: normalized_host_name(name).into_owned(),
+                before: present.map(|present| present.of_host(name)).unwrap_or_default(),
+                after: pushed.of_host(name),
+                pending: Vec::new(),
+            };
+            host.pending = host.new_migrations().cloned().collect();
+            host
+        };
+        migrations.hosts = names.iter().map(|name| host_of(name)).collect();
+
+        let is_led = |followed: &&Application| {
+            let mut all = migrations.hosts.iter().flat_map(|host| &host.after);
+            all.any(|migration| precedes(migration, followed))
+        };
+        let unled = Vec::from_iter(
+            migrations
+                .hosts
+                .iter()
+                .flat_map(Host::followed)
+                .filter(|one| !is_led(one)),
+        );
+        if !unled.is_empty() && pushed.has_migrations() {
+            let others = Vec::from_iter(
+                managed
+                    .iter()
+                    .filter(|name| !names.contains(name))
+                    .map(|name| host_of(name)),
+            );
+            migrations.missing = unled.iter().find_map(|followed| missing_host(followed, &others));
         }
 
-        let downloads = downloads::of_tree(staging.master(), &tree, &outline)
-            .into_iter()
-            .filter_map(|(path, pinned)| Some((path, pinned.ok()?.key)))
-            .collect();
-        Some(Migrating {
-            groups: outline.groups(),
-            outline,
-            downloads,
+        migrations.earlier = Databases::read(staging.master())?;
+        migrations.migrating = Migrating::read(staging.master())?;
+        // A host that was removed from the site blocks nothing.
+        let is_managed = |host: &str| managed.iter().any(|name| normalized_host_name(name) == host);
+        migrations.migrating.0.retain(|(host, _)| is_managed(host));
+        Ok(migrations)
+    }
+
+    /// Whether the push has a migration that one host must run first.
+    pub fn needs_order(&self) -> bool {
+        self.hosts.iter().any(|host| !host.pending.is_empty())
+    }
+
+    /// Whether some host of the push has a rule for this path.
+    pub fn has_link(&self, link: &str) -> bool {
+        let mut all = self.hosts.iter().flat_map(|host| &host.after);
+        all.any(|application| application.database.link == link)
+    }
+
+    /// The path of a release that would be served before its migration, and a host that the push would need for that.
+    pub fn missing(&self) -> Option<&(String, String)> {
+        self.missing.as_ref()
+    }
+
+    /// Records the releases that the databases get. To be called before any host can get them.
+    pub fn record(&self, master: &Master) -> io::Result<()> {
+        let mut databases = self.earlier.clone();
+        let mut given = BTreeMap::<_, BTreeSet<String>>::new();
+        for host in &self.hosts {
+            for new in host.after.iter().filter(|new| new.migrates()) {
+                let present = Vec::from_iter(host.before.iter().filter(|old| old.database.link == new.database.link));
+                for old in &present {
+                    databases.get_mut(&new.database).note_present(&old.key, &host.name);
+                }
+                if present.iter().all(|old| old.key != new.key) {
+                    given
+                        .entry((&new.database, &new.key))
+                        .or_default()
+                        .insert(host.name.clone());
+                }
+            }
+        }
+
+        let now = i64::try_from(clock::now()).unwrap_or_default();
+        for ((id, key), hosts) in given {
+            databases.get_mut(id).give(id, key, &hosts, now);
+        }
+        if databases == self.earlier {
+            Ok(())
+        } else {
+            databases.save(master)
+        }
+    }
+
+    /// After a rollout: takes back what [`Migrations::record`] has said of the databases that have kept their releases. Those are the ones
+    /// for which no migration has begun, and whose hosts are all among `unmoved`.
+    pub fn forget_unused(&self, master: &Master, unmoved: impl Fn(usize) -> bool) -> io::Result<()> {
+        let mut is_unused = BTreeMap::new();
+        for (number, host) in self.hosts.iter().enumerate() {
+            for id in host.new_migrations().map(|new| &new.database) {
+                *is_unused.entry(id).or_insert(!self.begun.contains(id)) &= unmoved(number);
+            }
+        }
+        is_unused.retain(|_, is_unused| *is_unused);
+        if is_unused.is_empty() {
+            return Ok(());
+        }
+
+        let mut databases = Databases::read(master)?;
+        let mut earlier = self.earlier.clone();
+        for id in is_unused.into_keys() {
+            std::mem::swap(databases.get_mut(id), earlier.get_mut(id));
+        }
+        databases.save(master)
+    }
+
+    /// Whether a migration may have begun in this push.
+    pub fn has_begun(&self) -> bool {
+        !self.begun.is_empty()
+    }
+
+    /// The hosts that an earlier push has lost while they may have migrated a database of this push, each with the path of the rule.
+    pub(super) fn lost(&self) -> BTreeSet<(String, String)> {
+        let is_needed = |id: &DatabaseId| {
+            let mut all = self.hosts.iter().flat_map(Host::arriving);
+            all.any(|new| new.database.may_be(id))
+        };
+        self.migrating
+            .0
+            .iter()
+            .filter(|(_, id)| is_needed(id))
+            .map(|(host, id)| (host.clone(), id.link.clone()))
+            .collect()
+    }
+
+    /// A lost host is back, or the administrator has given it up.
+    pub(super) fn forget_lost(&mut self, master: &Master, host: &str, link: &str) -> io::Result<()> {
+        self.migrating.0.retain(|(other, id)| other != host || id.link != link);
+        self.migrating.save(master)
+    }
+
+    /// The release for whose migration a follower still waits.
+    fn awaited_by(&self, host: usize) -> Option<&Application> {
+        self.hosts.get(host)?.followed().find(|followed| {
+            let mut pending = self.hosts.iter().flat_map(|other| &other.pending);
+            pending.any(|migration| precedes(migration, followed))
         })
     }
 
-    /// The migrations that a host has or may have.
-    fn migrations(&self, staging: &Staging<'_>, name: &str) -> BTreeMap<Migration, Membership> {
-        let outline = &self.outline;
-        let registry = &staging.targets().registry;
-        let name = normalized_host_name(name);
-        let host = registry.known_host(&name);
-        let site = Site::new(outline, &self.groups, registry);
-        let access = site.access(host);
-        let classes = outline.classes_with(host, &|_| None);
+    pub(super) fn waits(&self, host: usize) -> bool {
+        self.awaited_by(host).is_some()
+    }
 
-        let mut migrations = BTreeMap::new();
-        for (rule, applies) in outline.all_rules().zip(outline.memberships_of_rules(&classes)) {
-            let Some(command) = rule.attrs.get("migrate") else {
+    /// Fails if one of the hosts that are `left` waits for a migration that none of them has, or with `keeps_order` none before it.
+    pub(super) fn check_order(&self, left: &[usize], keeps_order: bool) -> Result<(), RolloutError> {
+        for (position, &host) in left.iter().enumerate() {
+            let Some(followed) = self.hosts.get(host).map(Host::followed) else {
                 continue;
             };
-            let pattern = path_pattern(&outline.expand(rule.promiser.as_bstr()));
-            for (path, key) in &self.downloads {
-                let is_named =
-                    !outline.class_dirs_map_to_root() || place_of(path).is_some_and(|place| matches(&pattern, place));
-                // A path in a role has no class, and decides by itself.
-                let directory = class_of(path.as_bstr()).unwrap_or(path.as_bstr());
-                if applies != Membership::No && is_named && access.is_served(directory, host, outline, registry) {
-                    let migration = Migration {
-                        path: path.clone(),
-                        key: key.clone(),
-                        command: outline.expand(command.value.as_bstr()),
-                    };
-                    migrations.insert(migration, applies);
+            let candidates = if keeps_order { &left[..position] } else { left };
+            for followed in followed {
+                let has_it = |other: &usize| {
+                    let pending = &self.hosts[*other].pending;
+                    pending.iter().any(|migration| precedes(migration, followed))
+                };
+                if let Some(leader) = (0..self.hosts.len()).find(has_it)
+                    && !candidates.iter().any(has_it)
+                {
+                    return Err(RolloutError::NoMigration {
+                        link: followed.database.link.clone(),
+                        follower: self.hosts[host].name.clone(),
+                        leader: self.hosts[leader].name.clone(),
+                    });
                 }
             }
         }
-        migrations
-    }
-}
-
-/// For each host of a push: its new migrations that no host has completed yet.
-pub(crate) struct Migrations(Vec<BTreeMap<Migration, Membership>>);
-
-impl Migrations {
-    pub fn new(staging: &Staging<'_>, plan: &Plan, names: &[&str]) -> Migrations {
-        let mut revisions = HashMap::new();
-        let mut migrations_in = |revision: u64, name: &str| {
-            let migrating = revisions
-                .entry(revision)
-                .or_insert_with(|| Migrating::of(staging, revision));
-            migrating
-                .as_ref()
-                .map(|migrating| migrating.migrations(staging, name))
-                .unwrap_or_default()
-        };
-
-        let mut hosts = vec![BTreeMap::new(); names.len()];
-        if plan.is_push() {
-            for (new, name) in hosts.iter_mut().zip(names) {
-                *new = migrations_in(plan.revision_of(name).number, name);
-                if !new.is_empty() {
-                    let old = migrations_in(plan.revision_before(name).number, name);
-                    new.retain(|migration, _| !old.contains_key(migration));
-                }
-            }
-        }
-        Migrations(hosts)
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.iter().all(BTreeMap::is_empty)
+        Ok(())
     }
 
     /// How many hosts at the start of `rest` may be considered for the next batch.
     pub(super) fn admitted(&self, rest: &[usize]) -> usize {
-        let first = rest.iter().position(|host| !self.0[*host].is_empty());
-        first.map_or(rest.len(), |first| first.max(1))
+        let is_first = |host: &usize| self.hosts.get(*host).is_some_and(|host| !host.pending.is_empty());
+        rest.iter().position(is_first).map_or(rest.len(), |first| first.max(1))
     }
 
-    /// Takes the run of a host. If that host turns out not to be good, the rollout ends.
-    pub(super) fn note(&mut self, host: usize, result: &CallResult) {
-        let Some(report) = result.report.as_ref().filter(|report| report.pause.is_none()) else {
+    /// To be called before a batch gets the revision. If the master loses one of its hosts, a later push knows of that.
+    pub(super) fn begin_batch(&mut self, master: &Master, batch: &[usize]) -> io::Result<()> {
+        let before = self.migrating.clone();
+        for host in batch.iter().filter_map(|host| self.hosts.get(*host)) {
+            let databases = host
+                .new_migrations()
+                .map(|new| (host.name.clone(), new.database.clone()));
+            self.migrating.0.extend(databases);
+        }
+        if self.migrating == before {
+            Ok(())
+        } else {
+            self.migrating.save(master)
+        }
+    }
+
+    /// Takes a call of a host. If that host turns out not to be good, the rollout ends.
+    pub(super) fn note(&mut self, master: &Master, number: usize, result: &CallResult) {
+        let Some(host) = self.hosts.get(number) else { return };
+        let report = result.report.as_ref();
+        let is_migrated = |note: &PromiseNote| note.kind == "migrated";
+        if report.is_none_or(|report| report.left_out > 0 || report.changes.iter().any(is_migrated)) {
+            self.begun.extend(host.after.iter().map(|new| new.database.clone()));
+        }
+        self.note_end(master, number, result);
+
+        let Some(report) = report.filter(|report| report.pause.is_none()) else {
             return;
         };
         // If only the host knows whether it has the rule, its report must show that.
         let has_release = report.changes.iter().any(|note| note.promise.starts_with("releases "));
-        for (migration, applies) in std::mem::take(&mut self.0[host]) {
-            if applies == Membership::Yes || has_release {
-                for others in &mut self.0 {
-                    others.remove(&migration);
+        for migration in std::mem::take(&mut self.hosts[number].pending) {
+            if migration.applies == Membership::Yes || has_release {
+                for others in &mut self.hosts {
+                    others
+                        .pending
+                        .retain(|other| !other.is_like(&migration) || other.database != migration.database);
                 }
             }
         }
     }
+
+    /// Takes a call after which a host may no longer be migrating: an agent sends its report only when its commands have ended.
+    pub(super) fn note_end(&mut self, master: &Master, number: usize, result: &CallResult) {
+        let before = self.migrating.0.len();
+        if let Some(host) = self.hosts.get(number)
+            && result.report.as_ref().is_some_and(|report| !report.partial)
+        {
+            self.migrating.0.retain(|(name, _)| *name != host.name);
+        }
+        if self.migrating.0.len() != before {
+            // After an error, the next push with a migration asks the host.
+            let _ = self.migrating.save(master);
+        }
+    }
+
+    /// Those of the `skipped` hosts that must keep their revisions, by the path of the rule. No host has migrated their database, so they
+    /// would do that side by side, or serve before it.
+    pub(super) fn unmigrated(&self, skipped: &[usize]) -> BTreeMap<String, Vec<usize>> {
+        let mut by_link = BTreeMap::<String, Vec<usize>>::new();
+        for &number in skipped {
+            let Some(host) = self.hosts.get(number) else { continue };
+            let is_shared = |migration: &&Application| {
+                let mut others = skipped.iter().filter(|other| **other != number);
+                others.any(|other| self.hosts[*other].arriving().any(|new| precedes(migration, new)))
+            };
+            if let Some(application) = host.pending.iter().find(is_shared).or(self.awaited_by(number)) {
+                by_link
+                    .entry(application.database.link.clone())
+                    .or_default()
+                    .push(number);
+            }
+        }
+        by_link
+    }
 }
 
-/// Whether a migration may have run in this call.
-pub(crate) fn may_have_migrated(result: &CallResult) -> bool {
-    result
-        .report
-        .as_ref()
-        .is_none_or(|report| report.left_out > 0 || report.changes.iter().any(|note| note.kind == "migrated"))
+/// The path of a followed release and one of the `others` that would migrate it, unless one of them has done so in an earlier push.
+fn missing_host(followed: &Application, others: &[Host]) -> Option<(String, String)> {
+    let leads = |host: &&Host| host.after.iter().any(|migration| precedes(migration, followed));
+    let mut leaders = others.iter().filter(leads);
+    let first = leaders.clone().next()?;
+    let is_done = leaders.any(|host| host.before.iter().any(|old| old.key == followed.key));
+    (!is_done).then(|| (followed.database.link.clone(), first.name.clone()))
 }

@@ -11,11 +11,12 @@
 //! | `queue` | the hosts that wait, and the choice of the next batch |
 //! | `canaries` | which hosts may be in one batch, and what stays untested |
 //! | `drain_limit` | how many hosts of a service may be drained together, also in a rollback |
-//! | `migrations` | the host that runs a migration first, and alone |
+//! | `migrations`, `applications` | the host that runs a migration first, and alone; the built releases of each host |
 //! | `proof` | when a host is good |
 //! | `witnesses` | whether the master still serves its clients |
 //! | `stop` | the way back |
 
+mod applications;
 mod canaries;
 mod drain_limit;
 mod migrations;
@@ -36,8 +37,9 @@ use canaries::Canaries;
 pub(crate) use drain_limit::DrainLimit;
 use dsau_base::hosts::BatchSizes;
 use dsau_base::sys::memory::release_free_heap;
+use dsau_base::text::same_host;
 use dsau_policy::SiteRules;
-pub(crate) use migrations::{Migrations, may_have_migrated};
+pub(crate) use migrations::Migrations;
 use proof::Proofs;
 use queue::{Batch, Queue};
 pub use stop::Stopped;
@@ -84,6 +86,8 @@ pub struct Batches<'a> {
     pub accepts_outage: bool,
     /// No host may get the revision before an earlier one, so none is skipped or passed over.
     pub keeps_order: bool,
+    /// A host that was lost in a migration blocks no other.
+    pub ignores_lost: bool,
     /// The master, which goes last and alone.
     pub master: Option<usize>,
     /// All clients, also those that the rollout does not name. The master must go on serving them.
@@ -113,6 +117,16 @@ pub enum RolloutError {
     SilentInOrder(String),
     #[error("{0} is paused, and the order of the hosts must be kept")]
     PausedInOrder(String),
+    #[error("{follower} must not serve {link} before its migration, and {leader}, which runs that, cannot go first")]
+    NoMigration {
+        link: String,
+        follower: String,
+        leader: String,
+    },
+    #[error("{host} was lost while it may have run the migration of {link}, and does not answer")]
+    LostInMigration { host: String, link: String },
+    #[error("{host} is still running the migration of {link} for an earlier push")]
+    StillMigrating { host: String, link: String },
     #[error(transparent)]
     Staging(#[from] StagingError),
 }
@@ -123,6 +137,7 @@ impl Rollout<'_> {
     pub fn run(
         &self,
         staging: &mut Staging<'_>,
+        migrations: &mut Migrations,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<Option<Stopped>, RolloutError> {
         let mut drains = DrainLimit::new(staging, self.plan, self.run);
@@ -130,8 +145,10 @@ impl Rollout<'_> {
         let mut queue = Queue::new(self.batches, clients, master);
         self.spare_last(staging, &queue.last_in_service(&drains), &drains)?;
 
-        let all = Vec::from_iter(0..self.run.hosts.len());
         let site = staging.master().clone();
+        self.find_lost(&site, migrations)?;
+
+        let all = Vec::from_iter(0..self.run.hosts.len());
         // The most hosts of a batch that may get a change before some host has proved it.
         let limit = if self.rules.single_canary {
             1
@@ -139,7 +156,6 @@ impl Rollout<'_> {
             queue.first_size()
         };
         let mut canaries = Canaries::new(Changes::new(&site, self.plan, MAX_NOTES), self.names(&all), limit);
-        let mut migrations = Migrations::new(staging, self.plan, &self.names(&all));
         let mut proofs = Proofs::new(self, &site);
         let standbys = self.read_last_runs(&site, &mut proofs);
         // The revisions have been compared, and the proofs read only the new one. So the cache of trees can give up its memory.
@@ -154,13 +170,19 @@ impl Rollout<'_> {
         // The hosts of all batches so far. They go back if a batch fails.
         let mut touched = Vec::new();
         let mut index = 0;
-        while let Some(Batch {
-            hosts: mut batch,
-            total,
-        }) = queue.next(index, touched.len(), &drains, &mut canaries, &migrations)
-        {
+        loop {
+            migrations.check_order(&queue.left(), keeps_order)?;
+            let Some(Batch {
+                hosts: mut batch,
+                total,
+            }) = queue.next(index, touched.len(), &drains, &mut canaries, migrations)
+            else {
+                break;
+            };
+
             // Run the batch with the revision on trial.
             self.spare_last(staging, &batch, &drains)?;
+            migrations.begin_batch(&site, &batch).map_err(StagingError::from)?;
             staging.try_out(self.plan, &self.names(&batch), self.batches.confirm_timeout)?;
             observe(Event::Batch(index + 1, total, &batch));
             if !self.spares_last {
@@ -170,7 +192,7 @@ impl Rollout<'_> {
             let (mut bad, paused) = proofs.run_batch(&batch, &mut canaries, &mut |event| {
                 if let Event::Call(Progress::Ended(host, result)) = &event {
                     drains.note(*host, result);
-                    migrations.note(*host, result);
+                    migrations.note(&site, *host, result);
                 }
                 observe(event);
             });
@@ -197,7 +219,13 @@ impl Rollout<'_> {
 
             if !bad.is_empty() {
                 observe(Event::Stopping(&bad));
-                return Ok(Some(self.take_back(staging, &touched, &bad, &mut drains, observe)?));
+                let stopped = self.take_back(staging, &touched, &bad, &mut drains, &mut |event| {
+                    if let Event::Returned(host, result) = &event {
+                        migrations.note_end(&site, *host, result);
+                    }
+                    observe(event);
+                })?;
+                return Ok(Some(stopped));
             }
 
             // The batch is good. The first one goes on with other hosts until one of them has tested the revision.
@@ -210,8 +238,32 @@ impl Rollout<'_> {
             }
         }
 
-        self.commit(staging, &BTreeSet::from_iter(touched), &mut canaries, observe)?;
+        self.commit(
+            staging,
+            &BTreeSet::from_iter(touched),
+            &mut canaries,
+            migrations,
+            observe,
+        )?;
         Ok(None)
+    }
+
+    /// Fails unless the hosts that earlier pushes have lost in a migration are back, and have ended it.
+    fn find_lost(&self, master: &Master, migrations: &mut Migrations) -> Result<(), RolloutError> {
+        for (host, link) in migrations.lost() {
+            let answer = [self.run, self.batches.clients].into_iter().find_map(|run| {
+                let number = run.hosts.iter().position(|other| same_host(&other.name, &host))?;
+                Some(run.is_migrating(number, &link))
+            });
+            match answer.flatten() {
+                Some(true) => return Err(RolloutError::StillMigrating { host, link }),
+                None if !self.batches.ignores_lost => return Err(RolloutError::LostInMigration { host, link }),
+                _ => migrations
+                    .forget_lost(master, &host, &link)
+                    .map_err(StagingError::from)?,
+            }
+        }
+        Ok(())
     }
 
     /// After the wait that follows a good `batch`: returns the hosts so far that have failed since. The batch is at the end of `touched`.
@@ -255,31 +307,41 @@ impl Rollout<'_> {
         standbys
     }
 
-    /// Commits the plan after the last batch, also for the hosts that were skipped. On a strict site, those that would get an untested
-    /// change keep their revisions.
+    /// Commits the plan after the last batch, also for the hosts that were skipped. Those whose database nobody has migrated keep their
+    /// revisions, and on a strict site so do those that would get an untested change.
     fn commit(
         &self,
         staging: &mut Staging<'_>,
         touched: &BTreeSet<usize>,
         canaries: &mut Canaries<'_>,
+        migrations: &Migrations,
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<(), StagingError> {
-        let skipped: Vec<_> = (0..self.run.hosts.len())
+        let mut skipped: Vec<_> = (0..self.run.hosts.len())
             .filter(|host| !touched.contains(host) && self.plan.is_push())
             .collect();
-        let untested = canaries.untested(&skipped, &|host| self.plan.revision_before(self.name(host)).number);
-        let withheld = if self.rules.withholds_untested {
-            untested.values().flatten().copied().collect()
-        } else {
-            Vec::new()
-        };
+        // Each change, with the hosts that it concerns, and whether they keep their revisions.
+        let mut unproved = Vec::new();
+        for (link, hosts) in migrations.unmigrated(&skipped) {
+            skipped.retain(|host| !hosts.contains(host));
+            unproved.push((format!("the migration of {link}"), hosts, true));
+        }
+        for (change, hosts) in canaries.untested(&skipped, &|host| self.plan.revision_before(self.name(host)).number) {
+            unproved.push((change, hosts, self.rules.withholds_untested));
+        }
+
+        let withheld: Vec<_> = unproved
+            .iter()
+            .filter(|(_, _, is_withheld)| *is_withheld)
+            .flat_map(|(_, hosts, _)| hosts.clone())
+            .collect();
         staging.commit(&self.plan.without(&self.names(&withheld)))?;
 
-        for (change, hosts) in &untested {
+        for (change, hosts, is_withheld) in &unproved {
             observe(Event::Unproved {
                 hosts,
                 change,
-                is_withheld: self.rules.withholds_untested,
+                is_withheld: *is_withheld,
             });
         }
         Ok(())

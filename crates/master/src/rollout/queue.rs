@@ -37,14 +37,16 @@ impl<'a> Queue<'a> {
         self.batches.sizes.size(0, self.clients)
     }
 
+    /// The hosts that are not called yet, in their order.
+    pub fn left(&self) -> Vec<usize> {
+        self.waiting.iter().chain(&self.master).copied().collect()
+    }
+
     /// The hosts that are the last of their service, whatever becomes of the others.
     pub fn last_in_service(&self, drains: &DrainLimit) -> Vec<usize> {
-        self.waiting
-            .iter()
-            .chain(&self.master)
-            .copied()
-            .filter(|host| drains.stays_last(*host))
-            .collect()
+        let mut hosts = self.left();
+        hosts.retain(|host| drains.stays_last(*host));
+        hosts
     }
 
     /// Takes out the batch with this index, after `called` hosts. `None` if no host is left.
@@ -58,16 +60,19 @@ impl<'a> Queue<'a> {
     ) -> Option<Batch> {
         let Batches { sizes, keeps_order, .. } = self.batches;
         let by_sizes = sizes.count(index, self.waiting.len(), self.clients) + usize::from(self.master.is_some());
-        let hosts = if self.waiting.is_empty() {
+        if !keeps_order {
+            drains.sort(&mut self.waiting);
+        }
+        let mut ready = self.waiting.clone();
+        ready.retain(|host| !migrations.waits(*host));
+        // The master goes earlier if all clients wait for its migration.
+        let hosts = if ready.is_empty() {
             vec![self.master.take()?]
         } else {
-            if !keeps_order {
-                drains.sort(&mut self.waiting);
-            }
-            let later = self.waiting.split_off(migrations.admitted(&self.waiting));
+            ready.truncate(migrations.admitted(&ready));
             let size = batch_size(sizes, index, self.clients, called);
-            let hosts = canaries.next_batch(&mut self.waiting, size, drains, *keeps_order);
-            self.waiting.extend(later);
+            let hosts = canaries.next_batch(&mut ready, size, drains, *keeps_order);
+            self.waiting.retain(|host| !hosts.contains(host));
             hosts
         };
 

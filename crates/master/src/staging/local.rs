@@ -11,10 +11,12 @@ use bstr::{BString, ByteSlice};
 use super::{Catalog, Client, LookupError, Resolved, RevisionView, StagingError};
 use dsau_base::sys::Paths;
 use dsau_policy::facts::HostFacts;
-use dsau_transfer::fsx::{ContentReader, Deliver, Entry, Local, Revision, Select, Source, SourceError};
+use dsau_transfer::fsx::{ContentReader, Deliver, Entry, Local, Revision, Select, Source, SourceError, Update};
 
 /// The revision of this machine as a source. Paths outside the master's tree are read directly.
 pub struct LocalRevision {
+    catalog: Catalog,
+    host: HostFacts,
     view: RevisionView,
     outside: Local,
     unread: Vec<(BString, String)>,
@@ -23,28 +25,18 @@ pub struct LocalRevision {
 impl LocalRevision {
     /// `None` without staging. `candidate` is the ID of the tree that a preview reads.
     pub fn open(paths: &Paths, candidate: Option<&str>, outside: Local) -> Result<Option<Self>, SourceError> {
-        let view = || -> Result<Option<RevisionView>, StagingError> {
-            let catalog = Catalog::new(paths);
-            // Without staging there is no assignment. Ask for an unknown client first, so that the facts of this machine are detected only
-            // if they are needed.
-            if catalog.assign(Client::Unknown)?.is_none() {
-                return Ok(None);
-            }
+        let catalog = Catalog::new(paths);
+        // Without staging there is no assignment. Ask for an unknown client first, so that the facts of this machine are detected only if
+        // they are needed.
+        if catalog.assign(Client::Unknown).map_err(io::Error::other)?.is_none() {
+            return Ok(None);
+        }
 
-            let host = HostFacts::detect();
-            let Some(assignment) = catalog.assign(Client::Local(&host))? else {
-                return Ok(None);
-            };
-
-            let assignment = catalog.pin(
-                &assignment,
-                Client::Local(&host),
-                candidate.unwrap_or(&assignment.revision().id),
-            )?;
-            let by_time = false;
-            catalog.view(&assignment, by_time).map(Some)
-        };
-        Ok(view().map_err(io::Error::other)?.map(|view| LocalRevision {
+        let host = HostFacts::detect();
+        let view = view_of(&catalog, &host, candidate).map_err(io::Error::other)?;
+        Ok(view.map(|view| LocalRevision {
+            catalog,
+            host,
             view,
             outside,
             unread: Vec::new(),
@@ -63,6 +55,17 @@ impl LocalRevision {
     }
 }
 
+/// The revision that this machine has now, or the `candidate`.
+fn view_of(catalog: &Catalog, host: &HostFacts, candidate: Option<&str>) -> Result<Option<RevisionView>, StagingError> {
+    let Some(assignment) = catalog.assign(Client::Local(host))? else {
+        return Ok(None);
+    };
+    let id = candidate.unwrap_or(&assignment.revision().id);
+    let assignment = catalog.pin(&assignment, Client::Local(host), id)?;
+    let by_time = false;
+    catalog.view(&assignment, by_time).map(Some)
+}
+
 fn source_error(path: &Path, error: LookupError) -> SourceError {
     match error {
         LookupError::Missing => SourceError::Missing,
@@ -78,6 +81,21 @@ impl Source for LocalRevision {
 
     fn revision(&self) -> Option<&Revision> {
         Some(self.view.revision())
+    }
+
+    fn ask_again(&mut self, root: &Path, select: &Select) -> Result<Option<Update>, SourceError> {
+        let offered = view_of(&self.catalog, &self.host, None).map_err(io::Error::other)?;
+        let offered =
+            offered.ok_or_else(|| SourceError::Unreachable("this machine no longer serves revisions".into()))?;
+        let entry = match self.resolve(root)? {
+            Resolved::Inside(root) => offered.list(root.as_bstr(), select)?.0.to_vec().into_iter().next(),
+            Resolved::Outside(_) => None,
+        };
+        Ok(Some(Update {
+            is_new: offered.revision().generation != self.view.revision().generation,
+            revision: offered.revision().clone(),
+            entry,
+        }))
     }
 
     fn manifest(&mut self, root: &Path, select: &Select) -> Result<Vec<Entry>, SourceError> {

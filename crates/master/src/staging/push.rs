@@ -35,7 +35,7 @@ impl Staging<'_> {
         for number in self.targets.current() {
             let likeness = if self.targets.ids.get(&number) == Some(&revision.id) {
                 Likeness::Same
-            } else if log.tree_or_empty(number).differs_only_in_clients(frozen) {
+            } else if frozen.rebuild.is_none() && log.tree_or_empty(number).differs_only_in_clients(frozen) {
                 Likeness::OtherClients
             } else {
                 Likeness::Different

@@ -11,12 +11,13 @@ use std::path::PathBuf;
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::Master;
-use crate::downloads::{self, Arrival, DownloadStore, Index, Stored};
+use crate::databases::{DatabaseId, Databases};
+use crate::downloads::{self, Arrival, DownloadStore, Index, Pinned, Stored};
 use crate::history::{FileStamp, TreeState, path_of, place_of, stamp_of};
 use dsau_base::sys::clock;
 use dsau_policy::Outline;
-use dsau_policy::download::{DOWNLOAD_SUFFIX, installed_name, selects};
-use dsau_transfer::fsx::{Entry, Kind, Manifest};
+use dsau_policy::download::{DOWNLOAD_SUFFIX, Transport, installed_name, selects};
+use dsau_transfer::fsx::{Entry, Kind, Label, Manifest};
 use dsau_transfer::state::key_of;
 use dsau_transfer::wire::manifest_order;
 
@@ -31,6 +32,8 @@ enum Shape {
 pub(super) struct Unpacked {
     /// For each download, by the path at which it is served: its shape, or the reason why it cannot be served.
     shapes: BTreeMap<BString, Result<Shape, String>>,
+    /// By the same paths. A label has no standing yet.
+    labels: BTreeMap<BString, Label>,
     /// The files from which the members have their times, as they were when they were read.
     arrivals: Vec<(PathBuf, Option<FileStamp>)>,
 }
@@ -102,6 +105,7 @@ impl Unpacked {
                     .ok()
                     .flatten()
                     .ok_or("the master does not have this download; the next push fetches it")?;
+                unpacked.labels.insert(path.clone(), label_of(tree, &path, &pinned));
                 let arrival_file = store.arrival_file(&pinned.key);
                 let stamp = stamp_of(&arrival_file).ok();
                 unpacked.arrivals.push((arrival_file, stamp));
@@ -132,6 +136,21 @@ impl Unpacked {
         Ok(unpacked)
     }
 
+    /// The label of the download at `path`, for a host that has this value of `database=`. `None` if no download is there.
+    pub fn label(&self, master: &Master, path: &BStr, database: &str) -> io::Result<Option<Label>> {
+        let (Some(label), Some(link)) = (self.labels.get(path), place_of(path)) else {
+            return Ok(None);
+        };
+        let id = DatabaseId {
+            link: key_of(link),
+            name: database.into(),
+        };
+        Ok(Some(Label {
+            standing: Databases::read(master)?.standing(&id, &label.key),
+            ..label.clone()
+        }))
+    }
+
     /// Tells apart the times that one revision has had.
     pub fn stamps(&self) -> impl Iterator<Item = &Option<FileStamp>> {
         self.arrivals.iter().map(|(_, stamp)| stamp)
@@ -159,6 +178,20 @@ impl Unpacked {
             .filter(|(path, download)| **download == Ok(Shape::Directory) && is_served(path.as_bstr()))
             .filter_map(|(path, _)| place_of(path))
             .any(|place| !places.insert(place))
+    }
+}
+
+fn label_of(tree: &TreeState, path: &[u8], pinned: &Pinned) -> Label {
+    let link = place_of(path).map(key_of);
+    let rebuild = tree
+        .rebuild
+        .as_ref()
+        .filter(|rebuild| link.as_ref() == Some(&rebuild.link));
+    Label {
+        key: pinned.key.clone(),
+        commit: (pinned.download.transport == Transport::Git).then(|| pinned.pin.clone()),
+        rebuild: rebuild.map_or(0, |rebuild| rebuild.at),
+        standing: None,
     }
 }
 

@@ -18,7 +18,7 @@ use crate::registry::access::{Access, Site};
 use dsau_policy::SiteRules;
 use dsau_policy::data::ValueFile;
 use dsau_policy::role_paths::{ROLES, RolePath, description_of_role};
-use dsau_transfer::fsx::{Entry, EntryRef, Kind, Manifest, Revision, Select, any_matches};
+use dsau_transfer::fsx::{Entry, EntryRef, Kind, Label, Manifest, Revision, Select, any_matches};
 
 /// The most links that are followed for one path, as in Linux.
 const MAX_LINKS: usize = 40;
@@ -342,6 +342,18 @@ impl RevisionView {
         let mut listing = Listing::default();
         for part in self.parts(root, select) {
             self.list_part(part, root, select, &mut listing)?;
+        }
+
+        let master = &self.assignment.snapshot.master;
+        if let (Some(database), Some(top)) = (Label::asked_by(select), listing.0.get(0))
+            && !self.is_hidden(root)
+            && let Some(label) = self.tree.downloads.label(master, root, database)?
+        {
+            let labelled = Entry {
+                target: label.encode(),
+                ..top.to_entry()
+            };
+            listing.0 = Manifest::of([&labelled])?;
         }
         Ok(listing)
     }

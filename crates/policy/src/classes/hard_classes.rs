@@ -54,6 +54,8 @@ pub const HOLD_CLASS: &str = "dsau_hold";
 pub const ROLES_CLASS: &str = "dsau_roles";
 /// Agents that know the section `releases` define this.
 pub const RELEASES_CLASS: &str = "dsau_releases";
+/// Agents that know `database=` and `buildinput=` define this.
+pub const DATABASES_CLASS: &str = "dsau_databases";
 
 /// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
 pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
@@ -107,6 +109,7 @@ static SINGLE: &[&str] = &[
     HOLD_CLASS,
     ROLES_CLASS,
     RELEASES_CLASS,
+    DATABASES_CLASS,
     SCHEDULER_CLASS,
     TEST_CLASS,
     "VMware",

@@ -149,6 +149,7 @@ impl HostFacts {
                 super::HOLD_CLASS,
                 super::ROLES_CLASS,
                 super::RELEASES_CLASS,
+                super::DATABASES_CLASS,
             ]
             .map(String::from),
         );

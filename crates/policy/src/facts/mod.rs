@@ -23,7 +23,7 @@ mod rank;
 pub(crate) mod world;
 
 pub use crate::classes::hard_classes::{
-    HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS,
+    DATABASES_CLASS, HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS,
 };
 pub use capacity::{CAPACITY_NAMES, may_explain};
 pub use clock::now;

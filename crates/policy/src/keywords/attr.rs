@@ -121,6 +121,8 @@ pub(crate) static NAMES: &[&str] = &[
     "environment",
     "shared",
     "sharedfile",
+    "database",
+    "buildinput",
 ];
 
 static COMMON: &[&str] = &[
@@ -240,6 +242,8 @@ pub(crate) fn allowed(section: Section) -> Option<&'static [&'static str]> {
             "environment",
             "shared",
             "sharedfile",
+            "database",
+            "buildinput",
             "timeout",
         ],
         Section::Users => &[

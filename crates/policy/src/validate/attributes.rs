@@ -168,6 +168,14 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
                 attr.name
             ),
         ),
+        "database" => check(
+            crate::release::is_valid_database(value),
+            format!("database= must be 'own', or a name of up to 64 letters, digits, '.', '_' and '-': {value}"),
+        ),
+        "buildinput" => check(
+            crate::release::is_valid_build_input(value),
+            format!("buildinput= must be the name of a variable, or an absolute path: {value}"),
+        ),
         "validate" | "health" | "drain" | "undrain" | "watch" | "shell" | "home" | "sshkeyfile" | "environment" => {
             check(
                 value.starts_with(b"/"),

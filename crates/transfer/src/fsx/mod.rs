@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `entry` | the entries of a tree: [`Entry`] |
 //! | `source` | where trees come from: [`Source`] |
+//! | `label` | what a master knows about a built release: [`Label`] |
 //! | `manifest` | many entries in their encoded form: [`Manifest`] |
 //! | `place` | an object by its name in an open directory: [`Place`] |
 //! | `scan` | walking a tree: [`scan()`] |
@@ -22,6 +23,7 @@ mod backup;
 mod create;
 mod digests;
 mod entry;
+mod label;
 mod link;
 mod local;
 mod manifest;
@@ -41,6 +43,7 @@ pub use digests::{Digested, Digests, Stamp, UnsavedDigests};
 pub use dsau_base::sys::at::{Dir, Meta, Node, Object};
 pub use dsau_base::text::wildcard::{any_matches, matches};
 pub use entry::{Entry, EntryRef, Kind, PERSON};
+pub use label::{Label, Standing};
 pub use link::{SavedLink, place_hard_link, place_symlink};
 pub use local::Local;
 pub(crate) use manifest::{MIN_ENTRY, encode as encode_entry, encode_time};
@@ -52,6 +55,6 @@ pub use replace::{FileAttributes, StagedFile, Sync, rename_or_overwrite, sync_st
 pub use scan::{Bounds, DigestOf, WORK_FILES, digest_of, is_work_file, scan, scan_encoded, scan_in};
 pub use source::{
     BasisFiles, ContentReader, Deliver, FileList, LARGE, OwnerNames, RefetchWhole, Revision, Select, Source,
-    SourceError, WriteAt,
+    SourceError, Update, WriteAt,
 };
 pub use temp_files::{drop_parts, is_temporary, parts, sweep, temp_name};

@@ -196,6 +196,16 @@ impl Revision {
     }
 }
 
+/// What a master offers by now; see [`Source::ask_again`].
+#[derive(Clone, Debug)]
+pub struct Update {
+    pub revision: Revision,
+    /// It has offered another generation when the run began.
+    pub is_new: bool,
+    /// The entry that was asked for: from the offered revision if that is new, and otherwise from that of the run.
+    pub entry: Option<Entry>,
+}
+
 /// Where trees come from: this machine or a server. One manifest and one stream of content; no round trip for each file.
 pub trait Source {
     /// `localhost`, or the name of the server, for messages.
@@ -218,6 +228,12 @@ pub trait Source {
     /// The revision from which the master's files come, for as long as this source exists. `None` without staging.
     fn revision(&self) -> Option<&Revision> {
         None
+    }
+
+    /// Asks a master what it offers by now, and for the first entry of a manifest. The source goes on serving its own revision. `None`
+    /// without staging.
+    fn ask_again(&mut self, _root: &Path, _select: &Select) -> Result<Option<Update>, SourceError> {
+        Ok(None)
     }
 
     /// False for a server that is too old to serve the values of a site.
@@ -296,6 +312,13 @@ macro_rules! forward_source {
     ($this:ident, $inner:expr) => {
         fn name(&$this) -> &str { $inner.name() }
         fn revision(&$this) -> Option<&$crate::fsx::Revision> { $inner.revision() }
+        fn ask_again(
+            &mut $this,
+            root: &std::path::Path,
+            select: &$crate::fsx::Select,
+        ) -> Result<Option<$crate::fsx::Update>, SourceError> {
+            $inner.ask_again(root, select)
+        }
         fn serves_values(&$this) -> bool { $inner.serves_values() }
         fn serves_roles(&$this) -> bool { $inner.serves_roles() }
         fn vouches(&$this) -> bool { $inner.vouches() }

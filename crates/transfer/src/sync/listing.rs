@@ -149,7 +149,7 @@ impl Remote {
         }
     }
 
-    fn whole_manifest(&mut self, root: &Path, select: &Select) -> Result<Listing, SourceError> {
+    pub(super) fn whole_manifest(&mut self, root: &Path, select: &Select) -> Result<Listing, SourceError> {
         let id = self.request_manifest(root, select, None)?;
         let received = self.receive_manifest(id, false, &mut None)?;
         received.ok_or_else(|| self.broken("an unrequested delta"))

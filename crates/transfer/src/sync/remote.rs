@@ -16,15 +16,17 @@ use bstr::{BStr, BString, ByteSlice};
 use super::content::Content;
 use super::frames::FrameStream;
 use super::guesses::{Guesses, Key};
+use super::manifest::Listing;
 use super::manifest_cache::{self, ManifestCache};
 use super::session::Way;
 use super::session::{ConnectParams, Session};
 use crate::fsx::{
-    BasisFiles, Deliver, Entry, EntryRef, FileList, Manifest, OwnerNames, Revision, Select, Source, SourceError,
+    BasisFiles, Deliver, Entry, EntryRef, FileList, Manifest, OwnerNames, Revision, Select, Source, SourceError, Update,
 };
 use crate::tls::Deadline;
 use crate::tls::Socket;
 use crate::wire::{self, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
+use dsau_base::sys::wait;
 
 /// A server we are connected to.
 pub struct Remote {
@@ -35,6 +37,8 @@ pub struct Remote {
     pub(super) features: u32,
     /// The revision of the first connection. Later connections ask for it again.
     pub(super) revision: Option<Revision>,
+    /// The generation that the server has offered on that connection.
+    first_generation: Option<u64>,
     /// The ID of the last request.
     id: u32,
     /// See [`Source::unread`].
@@ -49,6 +53,10 @@ pub struct Remote {
 
 /// How long a client waits for a server that does not accept its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a server may go on counting a connection that was closed, and the time between two attempts meanwhile.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSE_POLL: Duration = Duration::from_millis(20);
 
 impl Remote {
     pub(super) fn open(params: ConnectParams, socket: Socket) -> Result<Self, SourceError> {
@@ -65,6 +73,7 @@ impl Remote {
 
         Ok(Remote {
             revision,
+            first_generation: session.revision.as_ref().map(|offered| offered.generation),
             params,
             stream: Some(session.stream),
             features: session.features,
@@ -224,18 +233,40 @@ impl Remote {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
-                let mut session = self.params.greet(self.params.open()?)?;
+                let mut session = self.reconnect()?;
                 pin(&self.params, &mut session, self.revision.as_ref())?;
-                self.notes.extend(session.notes);
-                self.features = session.features;
-                if let Some(guesses) = &mut self.guesses {
-                    guesses.forget_answers();
-                }
                 session.stream
             }
         };
         stream.arm(self.params.deadline());
         Ok(self.stream.insert(stream))
+    }
+
+    /// Makes a new connection, which serves the revision that the server offers.
+    fn reconnect(&mut self) -> Result<Session, SourceError> {
+        let mut session = self.params.greet(self.params.open()?)?;
+        self.notes.append(&mut session.notes);
+        self.features = session.features;
+        if let Some(guesses) = &mut self.guesses {
+            guesses.forget_answers();
+        }
+        Ok(session)
+    }
+
+    /// Closes the connection, and makes a new one. That has the revision of the run if `is_pinned` says so of the offered one, which is
+    /// returned.
+    fn replace_connection(&mut self, is_pinned: impl Fn(&Revision) -> bool) -> Result<Option<Revision>, SourceError> {
+        if let Some(stream) = self.stream.take() {
+            stream.close();
+        }
+        let is_final = |result: &Result<Session, SourceError>| !matches!(result, Err(SourceError::Refused(why)) if why.ends_with(wire::REPEATED_CONNECTION));
+        let mut session = wait::poll(CLOSE_TIMEOUT, CLOSE_POLL, || self.reconnect(), is_final)?;
+
+        if session.revision.as_ref().is_none_or(is_pinned) {
+            pin(&self.params, &mut session, self.revision.as_ref())?;
+        }
+        self.stream = Some(session.stream);
+        Ok(session.revision)
     }
 
     /// Whether the server supports delta transfer.
@@ -454,6 +485,31 @@ impl Source for Remote {
 
     fn revision(&self) -> Option<&Revision> {
         self.revision.as_ref()
+    }
+
+    fn ask_again(&mut self, root: &Path, select: &Select) -> Result<Option<Update>, SourceError> {
+        // A server names its offer only in its greeting.
+        let first = self.first_generation;
+        let is_known = |offered: &Revision| Some(offered.generation) == first;
+        let Some(revision) = self.replace_connection(is_known)? else {
+            return Ok(None);
+        };
+
+        let listed = self.whole_manifest(root, select);
+        let is_new = !is_known(&revision);
+        if is_new {
+            self.replace_connection(|_| true)?;
+        }
+        let entry = match listed {
+            Ok(Listing::Entries(entries, _)) => entries.get(0).map(EntryRef::to_entry),
+            Err(error @ SourceError::Unreachable(_)) => return Err(error),
+            _ => None,
+        };
+        Ok(Some(Update {
+            revision,
+            is_new,
+            entry,
+        }))
     }
 
     fn serves_roles(&self) -> bool {

@@ -44,6 +44,8 @@ pub const MONITOR: &str = "csync_mon";
 pub const KEY_NOT_ACCEPTED: &str = "this host's key is not accepted";
 /// The text of the ERROR for a second connection of a client. The server sends it only after it has accepted the client's key.
 pub const REPEATED_CONNECTION: &str = "it already has a connection from this host";
+/// The beginning of a message of the agent that cfrun(8) shows at once, because the run may then wait for minutes.
+pub const HOST_IS_BUSY: &str = "This host is busy: it is ";
 /// The largest payload of a client, in bytes.
 pub const MAX_REQUEST: usize = 64 * 1024;
 /// The largest payload of a server, in bytes.

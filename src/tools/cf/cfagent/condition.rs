@@ -1,12 +1,12 @@
-//! `cfagent --facts` and `--health`: the condition of this host.
+//! `cfagent --facts`, `--activity` and `--health`: the condition of this host.
 
 use dsau_agent::drain::{self, DrainState};
-use dsau_agent::{Ending, exit_status};
+use dsau_agent::{Activity, Ending, exit_status};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::{Paths, clock};
 use dsau_base::text::duration_text;
 use dsau_master::fleet::Facts;
-use dsau_transfer::state::Pause;
+use dsau_transfer::state::{Pause, key_of};
 
 use super::pending::print;
 
@@ -26,6 +26,15 @@ pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
         lines.push(format!("reason for the reboot: {}", facts.reboot_reason));
     }
     print(lines.into_iter())
+}
+
+/// cfrun(8) reads these lines.
+pub fn activity(paths: &Paths) -> Result<Exit, Fail> {
+    let line = |activity: Activity| {
+        let verb = if activity.is_migration { "migrating" } else { "building" };
+        format!("{verb}: {}", key_of(activity.link.as_os_str().as_encoded_bytes()))
+    };
+    print(Activity::all(&paths.state()).into_iter().map(line))
 }
 
 /// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) and cfrun(8) read these lines.

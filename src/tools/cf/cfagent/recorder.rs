@@ -55,6 +55,7 @@ impl Recorder {
             knows_roles: true,
             knows_role_descriptions: true,
             knows_releases: true,
+            knows_databases: true,
             knows_derived_values: true,
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()
@@ -201,6 +202,7 @@ impl Recorder {
         report.set_leftovers(ending.leftovers.iter().map(|leftover| Leftover {
             text: leftover.text.clone(),
             is_failure: leftover.is_unreverted && ending.site_rules.fails_while_unreverted,
+            is_skipped_migration: leftover.is_skipped_migration,
             is_new: leftover.is_new,
         }));
         // The run is partial if it uses a policy from `-f`, stops after the update, or leaves out actions.

@@ -69,8 +69,11 @@ impl<'a> Call<'a> {
         };
         let is_staged = self.action.is_staged();
         let is_dry = self.pace == Pace::Preview;
+        let master = self.master.map(|(master, _)| master);
+        if options.rebuild.is_some() && !is_staged {
+            return Err(source::needs_staging(master, "--rebuild needs a master with staging"));
+        }
         if options.batch.is_some() && (!is_staged || is_dry) {
-            let master = self.master.map(|(master, _)| master);
             let what = "--batch needs a master with staging, and cannot be a dry run";
             return Err(source::needs_staging(master, what));
         }
@@ -330,6 +333,7 @@ impl<'a> Call<'a> {
             is_partial: !is_for_all && (options.file.is_some() || count_clients(hosts) != count_clients(&managed)),
             is_checked: !options.no_check && policy_check::is_master(&self.paths),
             defines: &self.defines,
+            rebuild: options.rebuild.as_deref(),
         };
         let mut terminal = Terminal::new(&self.paths, options, &request, source);
         let prepared = Prepared::new(master, staging, source, &request, &mut terminal);
@@ -353,6 +357,7 @@ impl<'a> Call<'a> {
             wait: Duration::from_secs(options.batch_wait.unwrap_or_default()),
             accepts_outage: options.allow_stopped,
             keeps_order: options.in_order,
+            ignores_lost: options.allow_lost,
             master: own_host::position(run.hosts),
             clients: &clients,
         });
@@ -456,6 +461,15 @@ fn rollout_failed(error: RolloutError) -> Fail {
         }
         RolloutError::PausedInOrder(_) => {
             fail.hint("the hosts before it keep the revision; repeat the command after 'cfagent --resume' there")
+        }
+        RolloutError::NoMigration { .. } => {
+            fail.hint("repeat the command when that host can go first, or leave out the hosts of its database")
+        }
+        RolloutError::LostInMigration { .. } => fail
+            .hint("no host was changed; repeat the command when it answers")
+            .hint("if it is certain that its migration has ended, as after a power cut, add --allow-lost"),
+        RolloutError::StillMigrating { .. } => {
+            fail.hint("no host was changed; repeat the command when 'cfagent --activity' prints nothing there")
         }
         _ => fail,
     }

@@ -47,6 +47,21 @@ impl Action {
     }
 }
 
+/// The batches of `--rebuild`, unless it is given others.
+const REBUILD_BATCHES: &str = "1,25%";
+
+/// Sets the options that `--rebuild` and `--migrate` stand for.
+pub fn add_implied(options: &mut Options, agent_options: &mut Vec<BString>) {
+    if options.rebuild.is_some() && pace(options, agent_options) == Pace::AtOnce {
+        options.batch = REBUILD_BATCHES.parse().ok();
+    }
+    if let Some(link) = &options.migrate {
+        agent_options.push(format!("--migrate={link}").into());
+        options.no_freeze = true;
+        options.parallel = Some(1);
+    }
+}
+
 /// What the options ask for, on any machine.
 pub fn kind(options: &Options) -> Kind {
     match options.pushes.rollback {

@@ -109,6 +109,7 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::Outdated { .. }) => {
             "nothing was pushed; merge that commit and test the result, or confirm with --allow-stale"
         }
+        PushError::NoMigration { .. } => "nothing was pushed; name that host too, or push to it first",
         PushError::Source(SourceError::NoPolicy(_)) => "name the directory that has inputs and master_files",
         PushError::Rollback(RollbackError::NotPushed) => "repeat the command to withdraw the revision that they have",
         PushError::Refused(Doubt::Stopped(_)) => {

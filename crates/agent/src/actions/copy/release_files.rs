@@ -1,4 +1,4 @@
-//! Puts the members of an offered download, and the golden files that join it, into the directory of a release.
+//! What a built release needs of the source of its download: the members, the golden files that join them, and the label.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,6 +10,7 @@ use bstr::{BString, ByteSlice};
 use super::destination::host_links::HostLinks;
 use super::layers::Layers;
 use super::listing::Listing;
+use super::members::reuse;
 use super::members::takeover::Known;
 use super::members::unpack::Target;
 use super::options::CopyOptions;
@@ -20,7 +21,7 @@ use crate::Run;
 use crate::changes::Owner;
 use crate::releases::{Account, SharedKind};
 use crate::run::releases::Offer;
-use dsau_transfer::fsx::{Dir, Kind, Source, SourceError, Sync};
+use dsau_transfer::fsx::{Dir, Kind, Label, Source, SourceError, Sync, Update};
 use dsau_transfer::state::key_of;
 
 /// Reads from the source of an offer. A connection does not outlast a long build, so a lost one is opened again.
@@ -37,11 +38,40 @@ fn with_source(
             break;
         }
     }
-    result.map_err(io::Error::other)
+    result.map_err(|error| match error {
+        SourceError::Io(error) => error,
+        error => io::Error::other(error),
+    })
 }
 
-/// The caller syncs the directory.
-pub fn unpack(run: &mut Run<'_>, offer: &Offer, release: &Dir, account: &Account) -> io::Result<()> {
+/// What the master knows about the release of an offer, for a host with this value of `database=`.
+pub fn label(run: &mut Run<'_>, offer: &Offer, database: &str) -> io::Result<Label> {
+    let mut label = Label::default();
+    with_source(run, offer, |_, source| {
+        let entries = source.manifest(offer.top(), &Label::select(database))?;
+        label = entries.first().map(Label::of).unwrap_or_default();
+        Ok(())
+    })?;
+    Ok(label)
+}
+
+/// What the master offers by now. The entry is the top of the download, with its label. Unless `is_patient`, this is tried only once.
+pub fn ask_again(run: &mut Run<'_>, offer: &Offer, database: &str, is_patient: bool) -> io::Result<Option<Update>> {
+    let mut update = None;
+    let ask = |_: &mut Run<'_>, source: &mut dyn Source| {
+        update = source.ask_again(offer.top(), &Label::select(database))?;
+        Ok(())
+    };
+    if is_patient {
+        with_source(run, offer, ask)?;
+    } else {
+        with_source_of(run, &offer.copy, ask).map_err(io::Error::other)?;
+    }
+    Ok(update)
+}
+
+/// Fills a release with the members. What `earlier` directories have of them is not fetched. The caller syncs the release.
+pub fn unpack(run: &mut Run<'_>, offer: &Offer, release: &Dir, earlier: &[Dir], account: &Account) -> io::Result<()> {
     let target = Target {
         top: release,
         owner: Owner {
@@ -50,12 +80,13 @@ pub fn unpack(run: &mut Run<'_>, offer: &Offer, release: &Dir, account: &Account
         },
         sync: Sync::Off,
     };
-    with_source(run, offer, |_, source| {
-        offer
-            .parts
-            .iter()
-            .try_for_each(|part| target.unpack(source, &part.from, &part.members.to_vec()))
-    })
+    for part in &offer.parts {
+        let lacking = reuse::copy_unchanged(&target, &part.members, earlier)?;
+        with_source(run, offer, |_, source| {
+            target.unpack_over(source, &part.from, &lacking, earlier)
+        })?;
+    }
+    Ok(())
 }
 
 /// The topmost objects in a directory that are neither in the offer nor shared.

@@ -1,21 +1,27 @@
-//! Fills a new directory with the members, and runs the build there. After a failure, the directory is gone.
+//! Fills a new directory with the members, and runs the build there. After a failure, the directory is gone. If the disk is full, old
+//! releases give way, and the build begins again.
 
 use std::io;
 use std::time::Instant;
 
 use bstr::ByteSlice;
 
-use super::ReleaseError;
-use super::deployment::Deployment;
+use super::deployment::{Deployment, Progress};
 use super::present::Present;
+use super::{ReleaseError, recall};
+use crate::Level;
 use crate::actions::copy::release_files;
 use crate::actions::files::Missing;
 use crate::actions::services;
-use crate::releases::command::{self, Step};
+use crate::releases::command::{Commands, Step};
 use crate::releases::directories::{self, cannot};
+use crate::releases::retention::OldReleases;
 use crate::releases::shared;
 use crate::reporting::event::ChangeKind;
-use dsau_transfer::fsx::{Meta, make_dir};
+use dsau_transfer::fsx::{Dir, Meta, make_dir};
+
+/// If a build fails and leaves less room than this, the disk is taken for the cause.
+const MIN_FREE_BYTES: u64 = 1 << 20;
 
 impl Deployment<'_, '_> {
     pub fn build(&mut self, present: &Present) -> Result<(), ReleaseError> {
@@ -30,17 +36,13 @@ impl Deployment<'_, '_> {
             .inform(format_args!("Building release {} of {link}", spec.id));
         let began = Instant::now();
 
-        self.update_release(|release| *release = Default::default())?;
-        if let Err(error) = self.fill_and_build(present) {
+        while let Err(error) = self.try_build(present) {
+            let is_full = error.is_full_disk() || self.is_disk_full();
             // It may have filled the disk that the running release needs. What remains is removed before the next attempt.
-            let _ = directories::remove(&self.releases, spec.id.as_str().into());
-            return Err(error);
-        }
-
-        // The link has led to a missing directory, and does not change.
-        if *present == Present::Wanted {
-            services::owe_load(self.run, &spec.link)?;
-            self.run.define_changed(&spec.link);
+            let _ = directories::remove(&self.progress.releases, spec.id.as_str().into());
+            if !is_full || matches!(error, ReleaseError::Recalled(_)) || !self.make_room() {
+                return Err(error);
+            }
         }
         self.note_built()?;
 
@@ -52,35 +54,97 @@ impl Deployment<'_, '_> {
         self.run
             .effects
             .changed(link, ChangeKind::Built, format_args!("release {}", spec.id));
-        self.has_changed = true;
+        self.progress.has_changed = true;
+        self.progress.has_waited = true;
         Ok(())
     }
 
-    fn fill_and_build(&mut self, present: &Present) -> Result<(), ReleaseError> {
+    fn is_disk_full(&self) -> bool {
+        let space = nix::sys::statvfs::fstatvfs(&self.progress.releases);
+        space.is_ok_and(|space| {
+            let has_no_inodes = space.files() > 0 && space.files_available() == 0;
+            space.blocks_available() * space.fragment_size() < MIN_FREE_BYTES || has_no_inodes
+        })
+    }
+
+    /// Returns whether old releases were removed.
+    fn make_room(&mut self) -> bool {
+        let old = OldReleases {
+            state: &self.state,
+            link: &self.spec.link,
+            dir: &self.progress.releases,
+        };
+        // If this fails, the error to report is still that of the build.
+        let removed = old.make_room().unwrap_or_default();
+        for dir in &removed {
+            let effects = &mut self.run.effects;
+            let text = format_args!("Removed the old release {}, because the disk is full", dir.display());
+            effects.report.say(Level::Silent, text);
+            effects.changed(dir.display(), ChangeKind::Removed, "because the disk is full");
+        }
+        !removed.is_empty()
+    }
+
+    /// The directories that may have unchanged members: the one in use, and the release before it.
+    fn earlier_directories(&self, present: &Present) -> Vec<Dir> {
+        let current = present.id(self.spec);
+        let releases = self.application().releases;
+        let previous = releases
+            .iter()
+            .filter(|(id, release)| release.is_built && Some(*id) != current.as_ref())
+            .max_by_key(|(_, release)| release.switched)
+            .map(|(id, _)| self.progress.releases.dir(id.as_str().into()));
+        let in_use = present.directory(self.spec).map(|path| Dir::open(&path));
+        in_use.into_iter().chain(previous).flatten().collect()
+    }
+
+    /// Runs the commands of the build for as long as the master wants the release.
+    fn run_build(&mut self) -> Result<(), ReleaseError> {
+        let Progress { goal, account, .. } = &mut *self.progress;
+        let commit = goal.label.commit.clone();
+        let commands = Commands {
+            state: &self.state,
+            spec: self.spec,
+            account,
+            commit: commit.as_deref(),
+        };
+        let mut wanted = Ok(());
+        let result = commands.run(Step::Build, &mut || {
+            wanted = recall::during_build(self.run, goal);
+            wanted.is_ok()
+        });
+        wanted?;
+        result?.map_err(|failed| ReleaseError::Command(Step::Build, failed))
+    }
+
+    fn try_build(&mut self, present: &Present) -> Result<(), ReleaseError> {
         let spec = self.spec;
+        self.update_release(|release| *release = Default::default())?;
         let name = spec.id.as_str().into();
-        directories::remove(&self.releases, name).map_err(cannot("remove", &spec.dir()))?;
+        directories::remove(&self.progress.releases, name).map_err(cannot("remove", &spec.dir()))?;
         // Until it is filled, only the agent can enter the directory.
-        make_dir(&self.releases, name, 0o700).map_err(cannot("make", &spec.dir()))?;
+        make_dir(&self.progress.releases, name, 0o700).map_err(cannot("make", &spec.dir()))?;
         let dir = self.open()?;
-        release_files::unpack(self.run, self.offer, &dir, &self.account)?;
+        let earlier = self.earlier_directories(present);
+        release_files::unpack(self.run, self.offer, &dir, &earlier, &self.progress.account)?;
 
         // Members that become shared are never installed again, so they must outlast a power cut.
-        dir.sync_file_system()?;
+        if !spec.shared.is_empty() {
+            dir.sync_file_system()?;
+        }
         for rel in spec.shared.keys() {
-            shared::link(spec, &dir, rel.as_bstr(), &self.account)?;
+            shared::link(spec, &dir, rel.as_bstr(), &self.progress.account)?;
         }
         let tops = self.offer.parts.iter().filter_map(|part| part.members.get(0));
         dir.chmod_self(tops.fold(0o755, |mode, top| mode & top.mode))?;
-        self.account.give(&dir.as_object()?)?;
+        self.progress.account.give(&dir.as_object()?)?;
         if let Some(in_use) = present.directory(spec) {
             directories::close_like(&dir, &Meta::following(&in_use)?, None)?;
         }
         self.update_golden(present)?;
         self.apply_file_rules(Missing::IsExpected)?;
 
-        command::run(&self.state, spec, &self.account, Step::Build)?
-            .map_err(|failed| ReleaseError::Command(Step::Build, failed))?;
+        self.run_build()?;
         if let Some(rel) = spec
             .shared
             .keys()

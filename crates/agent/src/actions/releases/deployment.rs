@@ -4,41 +4,64 @@ use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use bstr::{BStr, BString, ByteSlice, ByteVec};
 
 use super::file_rules;
+use super::goal::Goal;
 use super::present::Present;
 use crate::actions::copy::release_files;
 use crate::actions::files::Missing;
 use crate::changes::{At, Operation};
-use crate::records::releases::{Application, Release};
+use crate::records::releases::{Application, Release, Skipped};
 use crate::releases::adoption::{self, Source};
 use crate::releases::directories::cannot;
 use crate::releases::{Account, Spec, drift, releases_dir, shared};
 use crate::reporting::event::ChangeKind;
 use crate::run::FileChange;
 use crate::run::releases::Offer;
-use crate::{BytesPath, Run};
+use crate::{BytesPath, Level, Run};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::key_of;
 
-pub(super) struct Deployment<'d, 'r> {
-    pub run: &'d mut Run<'r>,
-    pub spec: &'d Spec,
-    pub offer: &'d Offer,
+/// A promise between its steps.
+pub(super) struct Progress {
+    pub goal: Goal,
     pub account: Account,
     /// The directory that has the releases.
     pub releases: Dir,
-    pub state: PathBuf,
+    pub _lock: File,
     pub has_changed: bool,
+    /// A build or a migration has run since the master was last asked.
+    pub has_waited: bool,
+    pub skipped: Option<Skipped>,
 }
 
-/// Whether the wanted release is complete. If the state directory was lost, the one in use is taken to be, so that it is not removed.
-pub(super) fn is_built(application: &Application, spec: &Spec, present: &Present) -> bool {
-    let recorded = application.releases.get(&spec.id);
-    spec.dir().is_dir() && recorded.map_or(*present == Present::Wanted, |release| release.is_built)
+/// A promise during a step.
+pub(super) struct Deployment<'d, 'r> {
+    pub run: &'d mut Run<'r>,
+    pub progress: &'d mut Progress,
+    /// These are of the goal, and can be held while that changes.
+    pub spec: &'d Spec,
+    pub offer: &'d Offer,
+    pub state: PathBuf,
+}
+
+impl Progress {
+    /// Takes one step.
+    pub fn step<T>(&mut self, run: &mut Run<'_>, step: impl FnOnce(&mut Deployment<'_, '_>) -> T) -> T {
+        let spec = Rc::clone(&self.goal.spec);
+        let offer = Rc::clone(&self.goal.offer);
+        step(&mut Deployment {
+            state: run.query.paths.state(),
+            run,
+            progress: self,
+            spec: &spec,
+            offer: &offer,
+        })
+    }
 }
 
 /// Keeps other agents away from the releases until the result is dropped; runs with `-K` do not take the lock of the agent.
@@ -67,7 +90,8 @@ impl Deployment<'_, '_> {
     }
 
     pub fn open(&self) -> io::Result<Dir> {
-        self.releases
+        self.progress
+            .releases
             .dir(self.spec.id.as_str().into())
             .map_err(cannot("open", &self.spec.dir()))
     }
@@ -88,10 +112,34 @@ impl Deployment<'_, '_> {
     pub fn note_built(&mut self) -> io::Result<()> {
         let digests = self.run.effects.state.digests();
         let rewritten = drift::differences(&self.open()?, self.offer, &self.application().shared, &digests);
+        let Goal { settings, label, .. } = &self.progress.goal;
         self.update_release(|release| {
+            if !release.is_built {
+                release.settings = Some(settings.all.clone());
+                release.inputs.clone_from(&settings.inputs);
+                release.rebuild = label.rebuild;
+            }
             release.is_built = true;
             release.shared = self.spec.shared.keys().map(|rel| key_of(rel)).collect();
             release.rewritten.clone_from(&rewritten);
+        })
+    }
+
+    /// Says once that changed settings cause no build.
+    pub fn note_settings(&mut self) -> io::Result<()> {
+        let link = self.spec.link.display();
+        if let Some(text) = self.progress.goal.stale_settings(&self.application()) {
+            let effects = &mut self.run.effects;
+            effects
+                .report
+                .say(Level::Silent, format_args!("Release {link}: {text}"));
+            effects.changed(link, ChangeKind::Changed, text);
+        }
+
+        let now = &self.progress.goal.settings.all;
+        self.update_release(|release| {
+            let built_with = release.settings.get_or_insert_with(|| now.clone());
+            release.lacks_settings = (built_with != now).then(|| now.clone());
         })
     }
 
@@ -102,20 +150,21 @@ impl Deployment<'_, '_> {
         let Some(real) = present.directory(spec) else {
             return Ok(());
         };
-        // A build that was interrupted has left only members there.
-        if *present == Present::Wanted && !is_built(&self.application(), spec, present) {
+        // Version 0.7 has built a missing release behind the link. If that was interrupted, only members are there.
+        let application = self.application();
+        let record = present.id(spec).and_then(|id| application.releases.get(&id));
+        if record.is_some_and(|release| !release.is_built) {
             return Ok(());
         }
 
         let dir = Dir::open(&real).map_err(cannot("open", &real))?;
-        let application = self.application();
         for rel in spec.shared.keys().map(|rel| rel.as_bstr()) {
             let source = Source {
                 dir: &dir,
                 real: &real,
                 had_link: application.had_link(present.id(spec).as_deref(), rel),
             };
-            if !shared::is_linked(spec, &dir, rel) && adoption::adopt(spec, &source, rel, &self.account)? {
+            if !shared::is_linked(spec, &dir, rel) && adoption::adopt(spec, &source, rel, &self.progress.account)? {
                 self.report_shared(rel);
             }
         }
@@ -126,7 +175,7 @@ impl Deployment<'_, '_> {
     pub fn adopt_saved(&mut self) -> io::Result<()> {
         let spec = self.spec;
         for (id, release) in self.application().releases {
-            let Ok(dir) = self.releases.dir(id.as_str().into()) else {
+            let Ok(dir) = self.progress.releases.dir(id.as_str().into()) else {
                 continue;
             };
             for rel in spec.shared.keys().map(|rel| rel.as_bstr()) {
@@ -137,7 +186,7 @@ impl Deployment<'_, '_> {
                         real: &releases_dir(&spec.link).join(&id).canonicalize()?,
                         had_link: true,
                     };
-                    adoption::adopt(spec, &source, rel, &self.account)?;
+                    adoption::adopt(spec, &source, rel, &self.progress.account)?;
                     self.report_shared(rel);
                 }
             }
@@ -158,9 +207,9 @@ impl Deployment<'_, '_> {
                 real: &spec.dir().canonicalize()?,
                 had_link: true,
             };
-            adoption::adopt(spec, &source, rel, &self.account)?;
+            adoption::adopt(spec, &source, rel, &self.progress.account)?;
             if !shared::is_linked(spec, &dir, rel) {
-                shared::link(spec, &dir, rel, &self.account)?;
+                shared::link(spec, &dir, rel, &self.progress.account)?;
             }
             self.report(
                 &spec.link.join(rel.as_path()),
@@ -173,7 +222,7 @@ impl Deployment<'_, '_> {
     pub fn apply_file_rules(&mut self, missing: Missing) -> io::Result<()> {
         let repairs_before = self.run.effects.activity.repairs;
         file_rules::apply(self.run, self.spec, &self.spec.dir(), missing)?;
-        self.has_changed |= self.run.effects.activity.repairs != repairs_before;
+        self.progress.has_changed |= self.run.effects.activity.repairs != repairs_before;
         Ok(())
     }
 
@@ -189,7 +238,7 @@ impl Deployment<'_, '_> {
             .report
             .inform(format_args!("{} {detail}", path.display()));
         self.run.effects.changed(path.display(), ChangeKind::Linked, detail);
-        self.has_changed = true;
+        self.progress.has_changed = true;
     }
 
     /// Installs the golden files that join the download, and removes those that the site no longer has.
@@ -223,7 +272,7 @@ impl Deployment<'_, '_> {
         }
         self.update_release(|release| release.golden.clone_from(&remaining))?;
 
-        self.has_changed |= has_changed;
+        self.progress.has_changed |= has_changed;
         if has_changed && *present == Present::Wanted {
             self.run.define_changed(&self.spec.link);
         }

@@ -3,8 +3,8 @@
 use bstr::ByteSlice;
 
 use super::ReleaseError;
-use super::deployment::is_built;
 use super::file_rules;
+use super::goal::Goal;
 use super::migration::{self, Need};
 use super::present::Present;
 use super::{switch, takeover};
@@ -12,14 +12,21 @@ use crate::actions::copy::release_files;
 use crate::actions::files::Missing;
 use crate::records::releases::Application;
 use crate::releases::adoption::{self, Source};
-use crate::releases::{Spec, shared};
+use crate::releases::shared;
 use crate::reporting::event::ChangeKind;
-use crate::run::releases::Offer;
 use crate::{BytesPath, Level, Run};
 use dsau_transfer::fsx::Dir;
 
 /// Returns whether a real run would change anything.
-pub(super) fn show(run: &mut Run<'_>, spec: &Spec, offer: &Offer, present: &Present) -> Result<bool, ReleaseError> {
+pub(super) fn show(run: &mut Run<'_>, goal: &Goal) -> Result<bool, ReleaseError> {
+    let Goal {
+        spec,
+        offer,
+        present,
+        is_built,
+        ..
+    } = goal;
+    let is_built = *is_built;
     let application = Application::read(&run.query.paths.state(), &spec.link);
     let activity_before = run.effects.activity;
     let link = spec.link.display();
@@ -51,7 +58,6 @@ pub(super) fn show(run: &mut Run<'_>, spec: &Spec, offer: &Offer, present: &Pres
         }
     }
 
-    let is_built = is_built(&application, spec, present);
     if !is_built {
         run.effects.report.say(
             Level::Silent,
@@ -70,7 +76,16 @@ pub(super) fn show(run: &mut Run<'_>, spec: &Spec, offer: &Offer, present: &Pres
         file_rules::apply(run, spec, &dir, Missing::IsExpected)?;
     }
 
-    let migrates = migration::need(&application, spec, offer) == Need::Run;
+    let need = migration::need(&application, goal);
+    let skip = migration::explanation(need, goal).filter(|_| *present != Present::Wanted);
+    for text in goal.stale_settings(&application).into_iter().chain(skip) {
+        run.effects
+            .report
+            .say(Level::Silent, format_args!("Release {link}: {text}"));
+        run.effects.changed(&link, ChangeKind::Changed, text);
+    }
+
+    let migrates = need == Need::Run;
     if migrates {
         run.effects
             .report

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use super::deployment::remove_golden;
 use crate::Run;
-use crate::records::releases::{Application, ReleaseRecords, path_of};
-use crate::releases::{is_link_to_release, releases_dir};
+use crate::records::releases::{Application, ReleaseRecords, current_id, path_of};
+use crate::releases::releases_dir;
 use dsau_policy::release::{SHARED_SUFFIX, with_suffix};
 use dsau_transfer::fsx::Dir;
 
@@ -46,18 +46,10 @@ pub(super) fn update(run: &mut Run<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// The ID of the release that the link leads to.
-fn current_id(link: &Path) -> Option<String> {
-    let target = link
-        .read_link()
-        .ok()
-        .filter(|target| is_link_to_release(link, target))?;
-    Some(target.file_name()?.to_str()?.into())
-}
-
 fn lines_of_rule(link: &Path, application: &Application) -> Vec<String> {
     let shown = link.display();
     let mut lines = Vec::from_iter(application.drift.iter().map(|line| format!("rewritten: {line}")));
+    lines.extend(application.skipped_line().cloned());
     for original in &application.originals {
         let path = path_of(original);
         if path.exists() && link.canonicalize().ok() != path.canonicalize().ok() {

@@ -1,88 +1,172 @@
-//! Runs the migration of a release once on each host, and never on the way back: the command of an old release may harm a newer database.
-//! The master sees to it that one host runs it first and alone.
+//! Runs the migration of a release once on each host, and never unasked against a database that may be newer: the command of an old
+//! release may harm that. The master sees to it that one host runs it first and alone.
 
-use super::ReleaseError;
 use super::deployment::Deployment;
+use super::goal::Goal;
+use super::present::Present;
+use super::{ReleaseError, recall};
 use crate::Level;
 use crate::actions::files::Missing;
-use crate::records::releases::Application;
+use crate::records::leftovers;
+use crate::records::releases::{Application, Skipped};
 use crate::records::remnant::Remnant;
-use crate::releases::Spec;
-use crate::releases::command::{self, Step};
+use crate::releases::Database;
+use crate::releases::command::{Commands, Step};
 use crate::reporting::event::ChangeKind;
-use crate::run::releases::Offer;
 
 /// The number of migrations that a host remembers.
 const REMEMBERED: usize = 100;
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
-    /// There is none, it has run, or a rollback goes behind a release whose migration this host has begun.
+    /// There is none, or this host has completed it.
     Nothing,
-    /// The host catches up on a release that the master has superseded since.
+    /// This host has completed it and then a later one, and a push brings its release back.
+    NotAgain,
+    /// The database may be newer than the release.
     Skip,
+    /// The database is declared as shared, and has been given a later release.
+    Excused,
     Run,
 }
 
-pub(super) fn need(application: &Application, spec: &Spec, offer: &Offer) -> Need {
-    let has_run = application.migrations.contains(&spec.migration_key(offer));
-    if spec.migrate.is_empty() || has_run || offer.pushed < application.newest {
-        Need::Nothing
-    } else if offer.is_superseded {
-        Need::Skip
-    } else {
-        Need::Run
+pub(super) fn need(application: &Application, goal: &Goal) -> Need {
+    let Goal { spec, offer, .. } = goal;
+    if spec.migrate.is_empty() {
+        return Need::Nothing;
     }
-}
-
-/// Records that the migration of a release has begun, and with a `key` that it need not run again.
-pub(super) fn note(application: &mut Application, offer: &Offer, key: Option<&str>) {
-    application.newest = application.newest.max(offer.pushed);
-    let migrations = &mut application.migrations;
-    if let Some(key) = key.filter(|key| !migrations.iter().any(|known| known == key)) {
-        migrations.push(key.into());
+    if goal.is_asked_to_migrate {
+        return Need::Run;
     }
-    migrations.drain(..migrations.len().saturating_sub(REMEMBERED));
-}
 
-/// Returns the key of the migration if it is skipped.
-pub(super) fn run_if_due(deployment: &mut Deployment<'_, '_>) -> Result<Option<String>, ReleaseError> {
-    let spec = deployment.spec;
-    let offer = deployment.offer;
-    let link = spec.link.display();
     let key = spec.migration_key(offer);
-    match need(&deployment.application(), spec, offer) {
-        Need::Nothing => return Ok(None),
-        Need::Skip => {
-            let text =
-                format_args!("Release {link}: the migration is skipped, because a later release has been pushed");
-            deployment.run.effects.report.say(Level::Silent, text);
-            return Ok(Some(key));
+    let has_run = application.migrations.contains(&key);
+    let is_pushed_again = goal.present != Present::Wanted && offer.pushed > application.newest;
+    match (has_run, obstacle(application, goal, &key)) {
+        (false, obstacle) => obstacle.unwrap_or(Need::Run),
+        (true, _) if !is_pushed_again => Need::Nothing,
+        // Somebody may have taken the migration back together with its release.
+        (true, None) if application.migrations.last() == Some(&key) => Need::Run,
+        (true, _) => Need::NotAgain,
+    }
+}
+
+/// Whether the database may be newer than the release whose migration has this key.
+fn obstacle(application: &Application, goal: &Goal, key: &str) -> Option<Need> {
+    let standing = goal.label.standing.unwrap_or_default();
+    let is_way_back = goal.offer.pushed < application.newest;
+    let may_be_newer = match (&goal.spec.database, goal.label.standing) {
+        (Database::Shared(_), Some(_)) => return standing.has_successor.then_some(Need::Excused),
+        (Database::Own, _) => is_way_back || (standing.has_returned && standing.since < application.newest),
+        _ => {
+            // A push that has nothing to do with the release does not end a skip.
+            let was_skipped = application.skipped.as_ref().is_some_and(|skipped| skipped.key == key);
+            is_way_back || goal.is_superseded || standing.has_returned || (was_skipped && standing.has_successor)
         }
-        Need::Run => {}
+    };
+    may_be_newer.then_some(Need::Skip)
+}
+
+/// What to say about a migration that does not run.
+pub(super) fn explanation(need: Need, goal: &Goal) -> Option<String> {
+    let why = match need {
+        Need::Nothing | Need::Run => return None,
+        Need::NotAgain => "it has run here before a later one",
+        Need::Skip if goal.spec.database == Database::Own => "this host has had a later release",
+        Need::Skip => "its database may have a later release",
+        Need::Excused => "its database has been given a later release",
+    };
+    let link = goal.spec.link.display();
+    Some(format!(
+        "the migration is skipped, because {why}; 'cfrun --migrate {link} HOST' runs it"
+    ))
+}
+
+impl Deployment<'_, '_> {
+    pub fn migrate_if_due(&mut self) -> Result<(), ReleaseError> {
+        if need(&self.application(), &self.progress.goal) == Need::Run {
+            // A rule that fails must do so before the step that cannot be undone.
+            self.apply_file_rules(Missing::Fails)?;
+            let needs_answer = true;
+            recall::before_step(self.run, &mut self.progress.goal, needs_answer)?;
+        }
+
+        match need(&self.application(), &self.progress.goal) {
+            Need::Run => self.migrate(),
+            need => {
+                self.skip(need);
+                Ok(())
+            }
+        }
     }
 
-    // A rule that fails must do so before the step that cannot be undone.
-    deployment.apply_file_rules(Missing::Fails)?;
-    deployment.update(|application| note(application, offer, None))?;
-    let effects = &mut deployment.run.effects;
-    effects
-        .report
-        .inform(format_args!("Running the migration of release {} of {link}", spec.id));
-    effects
-        .state
-        .trial
-        .note_irreversible(|| Remnant::Other(format!("the migration of {link}")));
-    command::run(&deployment.state, spec, &deployment.account, Step::Migration)?
-        .map_err(|failed| ReleaseError::Command(Step::Migration, failed))?;
-    deployment
-        .run
-        .effects
-        .changed(link, ChangeKind::Migrated, format_args!("to release {}", spec.id));
-    deployment.has_changed = true;
+    fn skip(&mut self, need: Need) {
+        let goal = &self.progress.goal;
+        let Some(text) = explanation(need, goal) else { return };
+        let link = self.spec.link.display();
+        let skipped = (need != Need::NotAgain).then(|| Skipped {
+            key: self.spec.migration_key(self.offer),
+            line: (need == Need::Skip).then(|| format!("not migrated: {link}: {text}")),
+        });
 
-    // A migration may rewrite members too, as Rails does with its schema.
-    deployment.note_built()?;
-    deployment.update(|application| note(application, offer, Some(&key)))?;
-    Ok(None)
+        if goal.present != Present::Wanted || self.application().skipped != skipped {
+            let effects = &mut self.run.effects;
+            effects
+                .report
+                .say(Level::Silent, format_args!("Release {link}: {text}"));
+            // A push shows a line among the leftovers anyway.
+            if need != Need::Skip {
+                effects.changed(link, ChangeKind::Changed, text);
+            }
+        }
+        self.progress.skipped = skipped;
+    }
+
+    fn migrate(&mut self) -> Result<(), ReleaseError> {
+        let Deployment { spec, offer, .. } = *self;
+        let link = spec.link.display();
+        let key = spec.migration_key(offer);
+        self.update(|application| {
+            application.newest = application.newest.max(offer.pushed);
+            application.migrations.retain(|done| *done != key);
+        })?;
+
+        let remnant = Remnant::Other(format!("the migration of {link}"));
+        let effects = &mut self.run.effects;
+        effects
+            .report
+            .inform(format_args!("Running the migration of release {} of {link}", spec.id));
+        effects.state.trial.note_irreversible(|| remnant.clone());
+        let commands = Commands {
+            state: &self.state,
+            spec,
+            account: &self.progress.account,
+            commit: self.progress.goal.label.commit.as_deref(),
+        };
+        let result = commands.run(Step::Migration, &mut || true)?;
+
+        let remark = if result.is_ok() {
+            ""
+        } else {
+            " (failed, perhaps halfway)"
+        };
+        effects.changed(
+            link,
+            ChangeKind::Migrated,
+            format_args!("to release {}{remark}", spec.id),
+        );
+        result.map_err(|failed| ReleaseError::Command(Step::Migration, failed))?;
+        self.progress.has_changed = true;
+        self.progress.has_waited = true;
+
+        // A migration may rewrite members too, as Rails does with its schema.
+        self.note_built()?;
+        self.update(|application| {
+            let migrations = &mut application.migrations;
+            migrations.push(key.clone());
+            migrations.drain(..migrations.len().saturating_sub(REMEMBERED));
+        })?;
+        // The database fits the release again, whatever an earlier rollback has left.
+        Ok(leftovers::forget_remnant(&self.state, &remnant)?)
+    }
 }

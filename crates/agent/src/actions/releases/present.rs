@@ -3,14 +3,15 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::releases::{Spec, is_link_to_release};
+use crate::records::releases::id_of_target;
+use crate::releases::Spec;
 use crate::{BytesPath, Run};
 use dsau_base::sys::mount_table::Mounts;
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Present {
     Nothing,
-    /// The link to the wanted release, which may be missing.
+    /// The link to the wanted release.
     Wanted,
     /// Any other link, with its target.
     Link(PathBuf),
@@ -62,9 +63,7 @@ impl Present {
     pub fn id(&self, spec: &Spec) -> Option<String> {
         match self {
             Present::Wanted => Some(spec.id.clone()),
-            Present::Link(target) if is_link_to_release(&spec.link, target) => {
-                Some(target.file_name()?.to_str()?.into())
-            }
+            Present::Link(target) => id_of_target(&spec.link, target),
             _ => None,
         }
     }

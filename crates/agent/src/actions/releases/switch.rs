@@ -14,6 +14,7 @@ use crate::changes::{At, Operation, Owner};
 use crate::releases::directories::cannot;
 use crate::releases::{Spec, releases_dir};
 use crate::run::FileChange;
+use dsau_base::sys::clock;
 use dsau_transfer::fsx::Place;
 use dsau_transfer::state::key_of;
 
@@ -52,17 +53,31 @@ impl Deployment<'_, '_> {
         let spec = self.spec;
         let place = Place::of(&spec.link)?;
         self.note_reachable(&Present::Wanted)?;
-        self.has_changed = true;
+        self.progress.has_changed = true;
         if *present == Present::Directory {
-            return self.replace_directory(&place);
+            self.replace_directory(&place)?;
+        } else {
+            if present.id(spec).is_none()
+                && let Some(original) = present.directory(spec)
+            {
+                self.note_original(&original)?;
+            }
+            link(self.run, spec, &place).map_err(cannot("switch", &spec.link))?;
         }
 
-        if present.id(spec).is_none()
-            && let Some(original) = present.directory(spec)
-        {
-            self.note_original(&original)?;
-        }
-        link(self.run, spec, &place).map_err(cannot("switch", &spec.link))
+        // After an error, a rejection of this build would go unnoticed. That is no reason to keep the services from loading it.
+        let now = clock::seconds();
+        let _ = self.update(|application| {
+            for (id, release) in &mut application.releases {
+                if *id == spec.id {
+                    release.is_unproved = true;
+                    release.switched = now;
+                } else if present.id(spec).as_ref() == Some(id) {
+                    release.is_unproved = false;
+                }
+            }
+        });
+        Ok(())
     }
 
     fn note_original(&self, path: &std::path::Path) -> io::Result<()> {
@@ -74,7 +89,7 @@ impl Deployment<'_, '_> {
         let path = original_path(self.spec);
         self.note_original(&path)?;
         let aside = Place {
-            dir: Arc::new(self.releases.try_clone()?),
+            dir: Arc::new(self.progress.releases.try_clone()?),
             name: BString::from(path.file_name().unwrap_or_default().as_bytes()),
             path,
         };

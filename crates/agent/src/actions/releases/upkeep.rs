@@ -1,24 +1,37 @@
 //! What follows the services, because they must not wait for it: the search for changed members, and the removal of old releases.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{deployment, leftovers, migration};
+use super::{deployment, leftovers};
 use crate::records::releases::Application;
-use crate::releases::directories::{self, cannot, open_releases};
+use crate::releases::directories::open_releases;
+use crate::releases::retention::OldReleases;
 use crate::releases::{drift, releases_dir};
 use crate::run::releases::Current;
-use crate::{Level, Run};
-use dsau_base::sys::procfs;
+use crate::{Level, Outcome, Run};
+use dsau_base::sys::clock;
 
 /// The changed members that are named.
 const MAX_NAMED: usize = 3;
 
 /// To be called at the end of the main phase.
 pub fn finish(run: &mut Run<'_>) {
+    let releases = &run.effects.state.releases;
+    if let Some(link) = &run.query.options.migrate
+        && !run.effects.dry
+        && !releases.current.contains_key(link)
+        && !releases.failed.contains(link)
+    {
+        let link = link.display();
+        let cause = "--migrate names it, but this run has deployed no built release there";
+        run.effects.report.error(format_args!("Release {link}: {cause}"));
+        run.effects.failed(link, cause, &[""; 0]);
+        run.effects.count(Outcome::Failed);
+    }
+
     if !run.effects.dry && run.effects.state.writable_store().is_none() {
         return;
     }
@@ -48,13 +61,6 @@ pub fn finish(run: &mut Run<'_>) {
 
 fn look_after(run: &mut Run<'_>, link: &Path, current: &Current) -> io::Result<()> {
     let state = run.query.paths.state();
-    // The release works without its migration, so a later push must not run that.
-    if let Some(key) = &current.skipped_migration {
-        Application::update(&state, link, |application| {
-            migration::note(application, &current.offer, Some(key))
-        })?;
-    }
-
     let line = drift_line(run, link, current)?;
     if let Some(line) = line
         .as_ref()
@@ -62,11 +68,24 @@ fn look_after(run: &mut Run<'_>, link: &Path, current: &Current) -> io::Result<(
     {
         run.effects.report.say(Level::Silent, format_args!("Warning: {line}"));
     }
-    Application::update(&state, link, |application| application.drift.clone_from(&line))?;
+    let is_on_trial = run.effects.state.trial.is_on_trial();
+    let now = clock::seconds();
+    Application::update(&state, link, |application| {
+        application.drift.clone_from(&line);
+        application.skipped.clone_from(&current.skipped);
+        let latest = application.releases.values().map(|release| release.switched).max();
+        if let Some(release) = application.releases.get_mut(&current.id) {
+            release.is_unproved &= is_on_trial;
+            // A revert has brought the link back.
+            if release.switched == 0 || Some(release.switched) < latest {
+                release.switched = now;
+            }
+        }
+    })?;
 
     // A rollback removes nothing, so that it is quick, and so that the withdrawn release can come again without a build.
     if run.effects.state.trial.is_first_run() {
-        prune(run, link, &current.id)?;
+        prune(run, link)?;
     }
     Ok(())
 }
@@ -108,45 +127,13 @@ fn drift_line(run: &mut Run<'_>, link: &Path, current: &Current) -> io::Result<O
     )))
 }
 
-/// Removes the releases that no rollback can reach, unless a process still runs in one.
-fn prune(run: &mut Run<'_>, link: &Path, current: &str) -> io::Result<()> {
-    let state = run.query.paths.state();
-    let releases = open_releases(link)?;
-    let _lock = deployment::lock(&releases, Duration::ZERO)?;
-    let reachable = crate::trial::reachable(&state);
-    Application::update(&state, link, |application| {
-        for release in application.releases.values_mut() {
-            release.generations.retain(|generation| reachable.contains(generation));
-        }
-    })?;
-
-    for (id, release) in Application::read(&state, link).releases {
-        let dir = releases_dir(link).join(&id);
-        if id == current || !release.generations.is_empty() || is_in_use(&dir) {
-            continue;
-        }
-        // A release that is half removed must not count as built.
-        Application::update(&state, link, |application| {
-            _ = application.releases.insert(id.clone(), Default::default())
-        })?;
-        let exists = dir.exists();
-        directories::remove(&releases, id.as_str().into()).map_err(cannot("remove", &dir))?;
-        Application::update(&state, link, |application| _ = application.releases.remove(&id))?;
-        if exists {
-            run.effects
-                .report
-                .inform(format_args!("Removed the old release {}", dir.display()));
-        }
+fn prune(run: &mut Run<'_>, link: &Path) -> io::Result<()> {
+    let dir = &open_releases(link)?;
+    let _lock = deployment::lock(dir, Duration::ZERO)?;
+    let state = &run.query.paths.state();
+    for path in (OldReleases { state, link, dir }).prune()? {
+        let text = format_args!("Removed the old release {}", path.display());
+        run.effects.report.inform(text);
     }
     Ok(())
-}
-
-/// Whether a process has its working directory or its program in a directory.
-fn is_in_use(dir: &Path) -> bool {
-    let Ok(dir) = dir.canonicalize() else { return false };
-    procfs::processes().any(|process| {
-        let is_inside =
-            |name| fs::read_link(format!("/proc/{}/{name}", process.pid)).is_ok_and(|path| path.starts_with(&dir));
-        is_inside("cwd") || is_inside("exe")
-    })
 }

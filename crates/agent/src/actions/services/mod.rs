@@ -99,10 +99,17 @@ pub fn watch(run: &mut Run<'_>) {
     publish_rules(run);
 }
 
-/// The promises of the services that watch a built release. All rules of such a service count, since they are carried out together.
+/// The promises of the services that watch a built release whose promise has not begun. All rules of such a service count, since they are
+/// carried out together.
 pub fn of_releases(run: &Run<'_>) -> Vec<(usize, usize)> {
     let mut specs = rules::candidates(&run.query);
-    specs.retain(|_, spec| !run.query.releases_among(&spec.watch).is_empty());
+    let begun = &run.effects.state.releases.begun;
+    specs.retain(|_, spec| {
+        run.query
+            .releases_among(&spec.watch)
+            .iter()
+            .any(|link| !begun.contains(link))
+    });
     let is_waiting = |job: &&Job| {
         job.object
             .to_str()
@@ -115,14 +122,6 @@ pub fn of_releases(run: &Run<'_>) -> Vec<(usize, usize)> {
         .filter(is_waiting)
         .map(|job| job.id)
         .collect()
-}
-
-/// Has the services that watch a path load it, although no journal shows a change.
-pub(super) fn owe_load(run: &mut Run<'_>, path: &std::path::Path) -> io::Result<()> {
-    let watches = run.effects.state.services.by_key.values_mut();
-    watches
-        .filter(|watch| watch.journal.scope().contains(path))
-        .try_for_each(|watch| watch.add_owed(Some(ConfigChange::Files)))
 }
 
 /// Takes the watch that this phase already has for a service, or the one that a shortcut between revisions has begun.

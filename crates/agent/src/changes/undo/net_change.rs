@@ -188,6 +188,11 @@ impl NetChange {
         Some(hex(&digest_of(place.dir.read(place.name()).ok()?).ok()?))
     }
 
+    /// Lets the revert replace the object whatever it is by now, because it also stands for the later changes of that object.
+    pub fn include_later_changes(&mut self) {
+        self.change.after = After::Unknown;
+    }
+
     /// For an object that differs from what the log has: whether the agent itself is the cause, so that the revert may overwrite it.
     pub fn is_own_difference(&self) -> bool {
         // If the end of the change is not in the log, the object is whatever that change has left.

@@ -15,6 +15,7 @@ use super::revert::revert_marked;
 use super::stack::{Generations, Stack};
 use super::state::{Event, State};
 use crate::changes::undo::Undo;
+use crate::records::releases::ReleaseRecords;
 use crate::revisions::last_good::{self, PolicySnapshot};
 use crate::services;
 use dsau_base::sys::{Paths, clock, wait};
@@ -164,6 +165,8 @@ fn keep_if(
     if let Some(top) = stack.generations.last_mut().filter(|top| top.state.is_on_trial()) {
         top.state = top.state.after(Event::Confirmed);
         generations.save(&stack)?;
+        // After an error the next run does this.
+        let _ = ReleaseRecords::accept_current(&paths.state());
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ pub(crate) use open::resume;
 pub use own::{choose, present_revision, settle};
 
 pub(crate) use promises::PromiseEnd;
-pub(crate) use revert::{is_due, withdraw, withdrawn_trials};
+pub(crate) use revert::{is_due, is_withdrawn, withdraw, withdrawn_trials};
 pub use session::RevisionOutcome;
 pub(crate) use session::{Entered, Trial};
 pub(crate) use shortcut::{Preview, Promised, Shortcut, Way, preview, revert_update_conf, way};

@@ -21,6 +21,11 @@ pub fn is_due(state: &Path, withdrawn: &[u64]) -> bool {
     generations.peek().mark(withdrawn, None) > 0 || (!withdrawn.is_empty() && generations.has_old_state())
 }
 
+/// Whether the master has withdrawn the present generation, if it offers this revision.
+pub fn is_withdrawn(state: &Path, offered: &Revision) -> bool {
+    Generations::of(state).peek().mark(&[], Some(offered)) > 0
+}
+
 /// The generations that a paused host reverts: those on trial that are withdrawn, and those whose revert was interrupted.
 pub fn withdrawn_trials(state: &Path, withdrawn: &[u64]) -> Vec<u64> {
     let before = Generations::of(state).peek();

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use crate::Run;
-use crate::records::releases::{ReleaseRecords, path_of};
-use crate::releases::{is_link_to_release, releases_dir};
+use crate::records::releases::{ReleaseRecords, current_id, path_of};
+use crate::releases::releases_dir;
 
 /// Each link, with the directory that was in its place.
 pub(super) struct TakenOver(Vec<(PathBuf, Option<PathBuf>)>);
@@ -14,7 +14,7 @@ impl TakenOver {
     pub fn read(run: &Run<'_>) -> TakenOver {
         let mut links = Vec::new();
         for (link, application) in ReleaseRecords::read(&run.query.paths.state()).by_link() {
-            if link.read_link().is_ok_and(|target| is_link_to_release(&link, &target)) {
+            if current_id(&link).is_some() {
                 let original = application
                     .originals
                     .iter()

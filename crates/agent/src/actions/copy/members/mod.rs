@@ -6,11 +6,12 @@
 //! | `initial` | members that are installed once |
 //! | `left_out` | members that were tidied away, or have become shared |
 //! | `takeover` | the files of the host that a new download lacks |
-//! | `unpack` | writing members without comparing or recording them |
+//! | `unpack`, `reuse` | writing members without comparing or recording them; copying them from an earlier release |
 
 pub(super) mod initial;
 pub(super) mod left_out;
 pub(super) mod offers;
+pub(super) mod reuse;
 pub(super) mod takeover;
 pub(super) mod unpack;
 

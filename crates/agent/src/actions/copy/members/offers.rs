@@ -10,11 +10,12 @@ use bstr::{BStr, BString, ByteSlice};
 use super::below;
 use crate::actions::copy::listing::Listing;
 use crate::actions::copy::source::templates::Rendered;
-use crate::releases::{Spec, is_link_to_release};
-use crate::run::releases::{Offer, OfferedPart};
+use crate::records::releases::{Application, current_id, id_of_target};
+use crate::releases::{Spec, choice, releases_dir};
+use crate::run::releases::{Offer, OfferedPart, is_superseded};
 use crate::services::Intent;
 use crate::{BytesPath, Job, Outcome, Run};
-use dsau_transfer::fsx::{Entry, Kind, Manifest, Revision, Source, SourceError};
+use dsau_transfer::fsx::{Entry, Kind, Manifest, Source, SourceError};
 
 /// The class directories of a copy, the most specific one first.
 pub struct Listed<'l, 's> {
@@ -51,7 +52,11 @@ impl Listed<'_, '_> {
         for top in tops {
             let link = self.to.join(top.as_path());
             let node = run.effects.files.node(&link).ok().flatten();
-            if withheld.contains(top) || !node.is_some_and(|node| is_link_to_release(&link, node.target.as_path())) {
+            if withheld.contains(top)
+                || node
+                    .and_then(|node| id_of_target(&link, node.target.as_path()))
+                    .is_none()
+            {
                 continue;
             }
             if jobs.iter().all(|job| job.path() != link) {
@@ -133,15 +138,7 @@ impl Listed<'_, '_> {
         }
 
         // The master puts these times on the top of a download: when its release last came to this path, and when it was superseded.
-        let Some(Entry {
-            mtime: pushed,
-            ctime: superseded,
-            ..
-        }) = download_top
-        else {
-            return Ok(None);
-        };
-        let generation = self.rendered.revision().map_or(0, |revision| revision.generation);
+        let Some(top) = download_top else { return Ok(None) };
         Ok(Some(Ok(Rc::new(Offer {
             copy: self.job.clone(),
             rendered: self
@@ -149,8 +146,11 @@ impl Listed<'_, '_> {
                 .contents_below(&Vec::from_iter(parts.iter().map(|part| part.from.as_path()))),
             parts,
             digest: hasher.finalize(),
-            pushed: i64::try_from(pushed).unwrap_or_default(),
-            is_superseded: Revision::ORDERED.contains(&generation) && i128::from(generation) * 1000 < superseded,
+            pushed: i64::try_from(top.mtime).unwrap_or_default(),
+            is_superseded: self
+                .rendered
+                .revision()
+                .is_some_and(|revision| is_superseded(&top, revision)),
         }))))
     }
 }
@@ -158,11 +158,16 @@ impl Listed<'_, '_> {
 /// Tells the services which release this run wants. If they have rejected that one, their other rejected changes stay held with it.
 /// Otherwise those changes are made before the build, which may need them.
 fn announce(run: &mut Run<'_>, job: &Job, offer: &Result<Rc<Offer>, &'static str>) {
-    if let Ok(offer) = offer
-        && let Ok(spec) = Spec::of(&run.query, job, offer)
-        && spec.link.read_link().ok() != Some(spec.dir())
-    {
+    let Ok(offer) = offer else { return };
+    let Ok(spec) = Spec::of(&run.query, job, offer) else {
+        return;
+    };
+    let state = run.query.paths.state();
+    let application = Application::read(&state, &spec.link);
+    let generation = crate::trial::reachable(&state).pop();
+    if let Some(id) = choice::expected(&application, &spec, current_id(&spec.link).as_deref(), generation) {
+        let dir = releases_dir(&spec.link).join(id);
         run.effects
-            .is_held(&spec.link, Intent::Link(spec.dir().as_os_str().as_bytes().as_bstr()));
+            .is_held(&spec.link, Intent::Link(dir.as_os_str().as_bytes().as_bstr()));
     }
 }

@@ -7,7 +7,8 @@ use bstr::ByteSlice;
 
 use crate::changes::Owner;
 use dsau_transfer::fsx::{
-    self, ContentReader, Dir, Entry, FileAttributes, Kind, Source, SourceError, StagedFile, Sync,
+    self, ContentReader, Dir, Entry, FileAttributes, FileList, Kind, RefetchWhole, Source, SourceError, StagedFile,
+    Sync,
 };
 
 /// Where members go.
@@ -20,6 +21,17 @@ pub struct Target<'t> {
 impl Target<'_> {
     /// The paths of `entries` are below `from` at the source. Parents come before their children.
     pub fn unpack(&self, source: &mut dyn Source, from: &Path, entries: &[Entry]) -> Result<(), SourceError> {
+        self.unpack_over(source, from, entries, &[])
+    }
+
+    /// As [`Target::unpack`]. Of a large file, only the parts are fetched that it lacks in the `earlier` directories.
+    pub fn unpack_over(
+        &self,
+        source: &mut dyn Source,
+        from: &Path,
+        entries: &[Entry],
+        earlier: &[Dir],
+    ) -> Result<(), SourceError> {
         let mut files = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.path.is_empty()) {
             if self.prepare(entry).map_err(|error| failure(entry, &error))? {
@@ -33,9 +45,19 @@ impl Target<'_> {
         // An error of the source keeps its kind, so that a lost connection can be told from a full disk.
         let mut first_error = None;
         let is_vouched = source.vouches();
-        let fetched = source.fetch(from, &files, &mut |entry, content| {
+        let entry_at = |number: usize| files[number].as_ref();
+        let mut basis = |number: usize| {
+            let open = |dir: &Dir| {
+                let (parent, name) = dir.parent_of(files[number].path.as_bstr())?;
+                parent.read(name)
+            };
+            Vec::from_iter(earlier.iter().find_map(|dir| open(dir).ok()))
+        };
+        let wanted = FileList::new(files.len(), &entry_at);
+        let fetched = source.fetch_over(from, wanted, &mut basis, &mut |entry, content| {
             let error = match content.map(|reader| self.write(entry, reader, is_vouched)) {
                 Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) if RefetchWhole::is(&error) => return Ok(()),
                 Ok(Err(error)) if dsau_transfer::sync::is_disconnect(&error) => return Err(error),
                 Ok(Err(error)) => failure(entry, &error),
                 Err(error) => failure(entry, &io::Error::other(error.to_string())),
@@ -43,11 +65,11 @@ impl Target<'_> {
             first_error.get_or_insert(error);
             Ok(())
         });
-        fetched.and(first_error.map_or(Ok(()), Err))
+        fetched.and(first_error.map_or(Ok(()), |error| Err(error.into())))
     }
 
     /// Makes a directory or a link. Returns whether the entry is a file that has to be fetched.
-    fn prepare(&self, entry: &Entry) -> io::Result<bool> {
+    pub(super) fn prepare(&self, entry: &Entry) -> io::Result<bool> {
         let (dir, name) = self.top.parent_of(entry.path.as_bstr())?;
         if dir.look(name)?.is_some() {
             return Ok(false);
@@ -83,6 +105,6 @@ impl Target<'_> {
     }
 }
 
-fn failure(entry: &Entry, error: &io::Error) -> SourceError {
-    io::Error::new(error.kind(), format!("cannot install {}: {error}", entry.path)).into()
+pub(super) fn failure(entry: &Entry, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot install {}: {error}", entry.path))
 }
