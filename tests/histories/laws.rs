@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::links::LinkEvent;
 use crate::site::HOSTS;
 use crate::step::{Disturbance, Pace, Step};
-use crate::tree::{Files, KEY_FILE, LOCK_FILE, MARKS, SERVICES, Tree, VENDOR_FILE, files_of};
-use crate::world::{DRIFT, Event, Host, Observation, Outcome, Past, reader_of};
+use crate::tree::{APPLICATIONS, Files, KEY_FILE, LOCK_FILE, MARKS, SERVICES, Tree, VENDOR_FILE, files_of};
+use crate::world::{DRIFT, Event, Host, Observation, Outcome, Past, reader_of, serial_of};
 
 /// The services with `drain=`.
-const DRAINED: [&str; 3] = ["shop", "blog", "crm"];
+const DRAINED: [&str; 4] = ["shop", "blog", "crm", "erp"];
 
 #[derive(Clone, Debug)]
 pub struct Violation {
@@ -43,6 +44,8 @@ pub fn check(outcome: &Outcome, now: &Past) -> Vec<Violation> {
         case.spares_disabled_service();
         case.is_available();
         case.releases_are_built_beside();
+        case.links_move_once();
+        case.withdrawal_ends_the_work();
         if outcome.is_interrupted(host) {
             continue;
         }
@@ -93,15 +96,12 @@ impl Case<'_> {
 
     /// Whether the host lists a path as left behind or not undone.
     fn is_listed(&self, path: &str) -> bool {
-        let lines = self.overview("leftovers").as_array().unwrap();
-        let prefixes = if path.starts_with(MARKS) {
-            vec!["not undone: shellcommands /srv/bin/step".into()]
-        } else {
-            Vec::from(["left behind", "not undone"].map(|kind| format!("{kind}: {path}:")))
-        };
-        lines
+        if path.starts_with(MARKS) {
+            return self.is_listed_as("not undone: shellcommands /srv/bin/step");
+        }
+        ["left behind", "not undone"]
             .iter()
-            .any(|line| prefixes.iter().any(|prefix| line.as_str().unwrap().starts_with(prefix)))
+            .any(|kind| self.is_listed_as(&format!("{kind}: {path}:")))
     }
 
     /// As [`difference`], without what is listed.
@@ -407,21 +407,61 @@ impl Case<'_> {
     fn releases_are_built_beside(&mut self) {
         let before = &self.outcome.before[self.host];
         let builds = Vec::from_iter(self.events().iter().filter(|event| event.action == "compile").cloned());
-        if !before.drained.contains("crm") && builds.iter().any(|build| build.files.contains_key("drained")) {
+        let is_drained = |build: &Event| {
+            let drained = build.files.get("drained");
+            drained.is_some_and(|service| !before.drained.contains(service.as_str()))
+        };
+        if builds.iter().any(is_drained) {
             self.report("Built: a host is drained during a build".into(), &builds);
+        }
+        if builds.iter().any(|build| build.files.contains_key("switched")) {
+            self.report("Built: a link is ahead of its service during a build".into(), &builds);
         }
 
         // Only a host that has missed the earlier release, or could not build it, needs a build to go back.
-        let had = |build: &Event| {
-            self.outcome.past.hosts[self.host]
-                .releases
-                .contains(&build.files["version"])
-        };
+        let known = &self.outcome.past.hosts[self.host];
+        let had = |build: &Event| build.object == "crm" && known.releases.contains(&build.files["version"]);
         if self.outcome.step == Step::Rollback && builds.iter().any(had) {
             self.report("Built: a rollback builds a release again".into(), &builds);
         }
         if before.has_shared_file && !self.after().has_shared_file && !self.is_new() {
             self.report("Built: a shared file is gone".into(), "");
+        }
+    }
+
+    fn links_move_once(&mut self) {
+        for application in APPLICATIONS {
+            let all = self.outcome.links[self.host].iter();
+            let events = Vec::from_iter(all.filter(|(name, _)| *name == application).map(|(_, event)| event));
+            let has_served = self.outcome.before[self.host].loaded.contains_key(application);
+            if events.contains(&&LinkEvent::SwitchedToPart) || (has_served && events.contains(&&LinkEvent::Removed)) {
+                self.report("Built: a link leads to no whole release".into(), (application, &events));
+            }
+
+            // Only a rejection, or the stop of a rollout, moves it a second time.
+            let is_one_way = self.outcome.step.pace().is_none() || self.outcome.output.status == 0;
+            if is_one_way && self.target().is_some_and(Tree::is_good) && events.len() > 1 {
+                self.report("Built: a link passes another release".into(), (application, &events));
+            }
+        }
+    }
+
+    /// The trial of a rollout ends with its cfrun.
+    fn withdrawal_ends_the_work(&mut self) {
+        let mut rest = self.events().iter().skip_while(|event| event.action != "compile");
+        let is_killed_in_build = rest
+            .nth(1)
+            .is_some_and(|next| next.action == "kill" && next.object == "cfrun");
+        let is_withdrawn = self.outcome.step.pace().is_some() && self.target() != Some(&self.now.tree);
+        let is_deployed = |event: &&Event| {
+            event.action == "migrate" && event.object == "crm"
+                || event.is_load() && APPLICATIONS.contains(&&*event.object)
+        };
+        if is_killed_in_build
+            && is_withdrawn
+            && let Some(event) = rest.find(is_deployed).cloned()
+        {
+            self.report("Built: a host goes on with a release that is withdrawn".into(), event);
         }
     }
 
@@ -433,18 +473,33 @@ impl Case<'_> {
         let mut latest = self.outcome.past.hosts[self.host].migrated;
         for event in &self.outcome.events[self.host] {
             let migrated = event.migrated_to();
-            if migrated.is_some() && (migrated <= latest || self.outcome.step == Step::Rollback) {
+            // A release that comes again may repeat the last migration.
+            let is_pushed = self.outcome.step.pace().is_some();
+            let is_repeated = migrated < latest || (migrated == latest && !is_pushed);
+            if migrated.is_some() && (is_repeated || self.outcome.step == Step::Rollback) {
                 self.report("Built: a migration runs again, or on the way back".into(), event);
             }
             latest = latest.max(migrated);
         }
     }
 
+    /// Whether the host says that it has skipped a migration, as it must if the database has been given a later release.
+    fn has_skipped_rightly(&self) -> bool {
+        let serial = |tree: &Tree| serial_of(&tree.built_release);
+        let latest = self.now.revisions.values().map(serial).max().flatten();
+        self.is_listed_as("not migrated: /opt/crm") && self.target().and_then(serial) < latest
+    }
+
+    fn is_listed_as(&self, prefix: &str) -> bool {
+        let mut lines = self.overview("leftovers").as_array().unwrap().iter();
+        lines.any(|line| line.as_str().unwrap().starts_with(prefix))
+    }
+
     /// The other laws would also hold on a host that does nothing.
     fn good_revision_works(&mut self) {
         let outcome = self.outcome;
         let is_good = self.target().is_some_and(Tree::is_good);
-        if outcome.has_run(self.host) && is_good && self.overview("state") != "in sync" {
+        if outcome.has_run(self.host) && is_good && self.overview("state") != "in sync" && !self.has_skipped_rightly() {
             let line = outcome.overview[self.host].to_string();
             self.report(
                 "Progress: a host has run a good revision, and is not in sync".into(),

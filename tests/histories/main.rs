@@ -6,16 +6,19 @@
 //! | `tree` | the model of a revision, and of what a fresh host gets from it |
 //! | `site`, `host/` | the machines and their programs; the services and commands of a host |
 //! | `namespace` | their network |
-//! | `world` | taking a step, and observing the hosts |
+//! | `world`, `links` | taking a step, and observing the hosts after it and during it |
 //! | `laws` | judging the step |
 //! | `search` | many histories side by side; shrinking |
-//! | `releases`, `records` | single cases of built releases, downloads and damaged records, on the same machines |
+//! | `releases`, `builds`, `migrations`, `records` | single cases of downloads, built releases and damaged records, on these machines |
 //!
 //! A failure prints a history. `DSAU_HISTORY='push:bad-download rollback' cargo test --test histories -- --nocapture known`
 //! runs it alone, and shows its steps. `DSAU_STEPS` limits the search of pairs to some steps, and `DSAU_SAMPLE=N` any exhaustive
 //! search to one in N of its histories.
 
+mod builds;
 mod laws;
+mod links;
+mod migrations;
 mod namespace;
 mod records;
 mod releases;
@@ -57,6 +60,10 @@ const KNOWN: &[&str] = &[
     "kill-cfrun:web1 push:release push:release",
     "rollout:download kill-in-load:web1 rollback",
     "missed:web2 rollback rollout:bad-build rollback rollback",
+    "push:both-releases",
+    "slow-build:web1 push:release",
+    "push:both-releases join:web2 failed-build:web2 rollback",
+    "push:release push:release absence:web2 rollback rollback",
 ];
 
 /// One step of each kind that leaves a different state behind.
@@ -70,6 +77,10 @@ const OF_RELEASES: &str = "push:release push:bad-release push:release-and-settin
 /// The same for hosts that come late, and for kills.
 const OF_ACCIDENTS: &str = "push:command push:release push:bad-key rollout:download rollback join:web2 missed:web2 kill-in-load:web1 \
     kill-cfrun:web1";
+
+/// The same for two applications whose builds are slow or fail.
+const OF_BUILDS: &str = "push:release push:other-release push:both-releases push:bad-both-releases rollback join:web2 absence:web2 \
+    slow-build:web1 failed-build:web2";
 
 fn with_search(run: impl FnOnce(&Search)) {
     namespace::run(|| {
@@ -128,6 +139,12 @@ fn triples_of_releases_keep_the_laws() {
 #[ignore = "takes minutes"]
 fn triples_of_accidents_keep_the_laws() {
     with_search(|search| search.every(&step::parse(OF_ACCIDENTS), 3));
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn triples_of_builds_keep_the_laws() {
+    with_search(|search| search.every(&step::parse(OF_BUILDS), 3));
 }
 
 #[test]

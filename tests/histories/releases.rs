@@ -4,6 +4,8 @@
 
 use std::fs;
 
+use serde_json::Value;
+
 use crate::namespace;
 use crate::site::{HOSTS, Output, SnapshotSite};
 use crate::tree::{Files, Tree};
@@ -11,8 +13,11 @@ use crate::world::parse_log;
 
 const SERVICE: &str = "services: any:: crm watch=/opt/crm watch=/srv/crm onchange=restart health=\"/srv/bin/step health crm\" \
     healthtimeout=1 settle=0 drain=\"/srv/bin/step drain crm\" undrain=\"/srv/bin/step undrain crm\"";
-const BUILT: &str = "releases: any:: /opt/crm build=\"/srv/bin/step compile crm\" shared=uploads";
-const MIGRATE: &str = "migrate=\"/srv/bin/step migrate crm\"";
+pub const BUILT: &str = "releases: any:: /opt/crm build=\"/srv/bin/step compile crm\" shared=uploads";
+pub const MIGRATE: &str = "migrate=\"/srv/bin/step migrate crm\"";
+
+/// A command that waits while the test wants it to.
+pub const HOLD: &str = "test ! -e /srv/hold || touch /srv/held; while test -e /srv/hold; do sleep 0.1; done";
 
 pub struct Case {
     pub site: SnapshotSite,
@@ -22,16 +27,17 @@ pub fn with_site(test: impl FnOnce(&mut Case)) {
     namespace::run(|| {
         let site = SnapshotSite::new(&Tree::initial());
         site.remove("master_files/all/opt/shop.cfdownload");
+        site.remove("master_files/all/opt/erp.cfdownload");
         test(&mut Case { site });
     });
 }
 
 impl Case {
-    fn rules(&self, rules: &str) {
+    pub fn rules(&self, rules: &str) {
         self.site.write("inputs/cf.main", &format!("{rules}\n{SERVICE}"));
     }
 
-    fn release(&self, version: &str, members: &[(&str, &str)], keys: &str) {
+    pub fn release(&self, version: &str, members: &[(&str, &str)], keys: &str) {
         let mut files = Files::from([("version".into(), version.into())]);
         files.extend(members.iter().map(|(path, text)| (path.to_string(), text.to_string())));
         let text = fs::read_to_string(self.site.download(version, &files, keys)).unwrap();
@@ -50,12 +56,12 @@ impl Case {
     }
 
     #[track_caller]
-    fn fails(&self, args: &[&str], message: &str) {
+    pub fn fails(&self, args: &[&str], message: &str) {
         let output = self.cfrun(args);
         assert!(output.status != 0 && output.text.contains(message), "{}", output.text);
     }
 
-    fn run(&self, host: usize) -> Output {
+    pub fn run(&self, host: usize) -> Output {
         self.site.cfagent(host, &["--no-splay", "--exit-status"])
     }
 
@@ -67,7 +73,7 @@ impl Case {
     }
 
     /// What the commands and the service of a host have done since the last call.
-    fn steps(&self, host: usize) -> String {
+    pub fn steps(&self, host: usize) -> String {
         let events = parse_log(&self.site.take_log(host));
         Vec::from_iter(
             events
@@ -78,8 +84,29 @@ impl Case {
         .join(" ")
     }
 
-    fn loaded(&self, host: usize) -> String {
+    pub fn loaded(&self, host: usize) -> String {
         self.site.loaded(host, "crm").unwrap()["/opt/crm/version"].clone()
+    }
+
+    /// The state of a host in the overview.
+    pub fn state(&self, host: usize) -> String {
+        let output = self.site.on_master("cfshow", &["--fleet", "--json"]);
+        let mut lines = output
+            .text
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let line = lines.find(|line| line["host"] == *self.site.address(host)).unwrap();
+        line["state"].as_str().unwrap().into()
+    }
+
+    /// Pushes in the background until a step of the first host has begun to [`HOLD`], and then kills cfrun.
+    pub fn interrupt(&self, args: &[&str]) {
+        self.on(0, "touch /srv/hold");
+        let mut cfrun = self.site.start_cfrun(args);
+        support::wait_for("the step", || self.site.on_host(0, "/srv/held").exists());
+        cfrun.kill().unwrap();
+        cfrun.wait().unwrap();
+        self.on(0, "rm /srv/held");
     }
 
     pub fn leftovers(&self) -> String {

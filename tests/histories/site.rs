@@ -12,7 +12,7 @@ use dsau::sys::Paths;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 
 use crate::namespace::NETWORK;
-use crate::tree::{Files, SERVICES, Tree, VENDOR_FILE};
+use crate::tree::{APPLICATIONS, Files, SERVICES, Tree, VENDOR_FILE};
 
 pub const HOSTS: [usize; 2] = [0, 1];
 const MASTER: usize = 2;
@@ -21,9 +21,10 @@ pub const KILLED: i32 = -1;
 const SECRET: &str = "values/all/password.age";
 const DOWNLOAD: &str = "master_files/all/opt/shop.cfdownload";
 const BUILT_DOWNLOAD: &str = "master_files/all/opt/crm.cfdownload";
+const OTHER_DOWNLOAD: &str = "master_files/all/opt/erp.cfdownload";
 
 /// The files of the working tree that need a program to make them.
-const MADE: [&str; 3] = [SECRET, DOWNLOAD, BUILT_DOWNLOAD];
+const MADE: [&str; 4] = [SECRET, DOWNLOAD, BUILT_DOWNLOAD, OTHER_DOWNLOAD];
 
 /// The exit status of a command, and all that it has printed.
 #[derive(Clone, Debug, Default)]
@@ -227,7 +228,7 @@ impl SnapshotSite {
     }
 
     pub fn remove_traps(&self, host: usize) {
-        for action in ["load", "build"] {
+        for action in ["load", "build", "slow", "fail"] {
             let _ = fs::remove_file(self.on_host(host, &format!("/run/trap-{action}")));
         }
     }
@@ -249,7 +250,7 @@ impl SnapshotSite {
     }
 
     /// Waits for the agents that a killed cfrun has started.
-    fn await_agents(&self) {
+    pub fn await_agents(&self) {
         for server in HOSTS.into_iter().filter_map(|host| self.servers[host].as_ref()) {
             support::wait_for("the end of the agent", || {
                 let mut threads = fs::read_dir(format!("/proc/{}/task", server.id())).unwrap().flatten();
@@ -277,8 +278,13 @@ impl SnapshotSite {
     }
 
     /// The files of [`MADE`] for a version.
-    fn made(&self, tree: &Tree) -> [(&str, PathBuf); 3] {
+    fn made(&self, tree: &Tree) -> [(&str, PathBuf); 4] {
+        let other_members = Files::from([("version".into(), tree.other_release.clone())]);
         [
+            (
+                OTHER_DOWNLOAD,
+                self.download(&format!("erp-{}", tree.other_release), &other_members, ""),
+            ),
             (SECRET, self.secret(tree)),
             (
                 DOWNLOAD,
@@ -298,6 +304,16 @@ impl SnapshotSite {
 
     pub fn remove(&self, path: &str) {
         fs::remove_file(self.in_tree(path)).unwrap();
+    }
+
+    /// Overwrites the member with this content in the master's store.
+    pub fn damage_download(&self, content: &str) {
+        let records = Master::find(&self.paths(MASTER)).unwrap().records().join("downloads");
+        let mut files = Files::new();
+        read_below(&records, &records, &mut files);
+        let (path, _) = files.iter().find(|(_, text)| *text == content.trim_end()).unwrap();
+        fs::remove_file(records.join(path)).unwrap();
+        fs::write(records.join(path), "x".repeat(content.len())).unwrap();
     }
 
     /// Edits the working tree. Files that stay the same are not touched.
@@ -407,6 +423,16 @@ impl SnapshotSite {
         output
     }
 
+    pub fn start_cfrun(&self, args: &[&str]) -> Child {
+        let mut command = self.command(MASTER, &self.path("bin/cfrun"));
+        command
+            .args(args)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap()
+    }
+
     pub fn cfagent(&self, host: usize, args: &[&str]) -> Output {
         self.run(host, &self.on_host(host, "/bin/agent"), args)
     }
@@ -424,14 +450,16 @@ impl SnapshotSite {
         files.remove("srv/bin/step");
 
         // Of the built releases, only the current one counts.
-        if let Ok(target) = self.on_host(host, "/opt/crm").read_link() {
-            let current = format!("{}/", target.strip_prefix("/").unwrap().display());
-            files = files
-                .into_iter()
-                .map(|(path, text)| (path.replace(&current, "opt/crm/"), text))
-                .collect();
+        for application in APPLICATIONS {
+            if let Ok(target) = self.on_host(host, &format!("/opt/{application}")).read_link() {
+                let current = format!("{}/", target.strip_prefix("/").unwrap().display());
+                files = files
+                    .into_iter()
+                    .map(|(path, text)| (path.replace(&current, &format!("opt/{application}/")), text))
+                    .collect();
+            }
+            files.retain(|path, _| !path.starts_with(&format!("opt/{application}.")));
         }
-        files.retain(|path, _| !path.starts_with("opt/crm."));
         files
             .into_iter()
             .map(|(path, text)| (format!("/{path}"), text))

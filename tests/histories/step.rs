@@ -25,6 +25,10 @@ pub enum Kind {
     ReleaseAndSetting,
     /// The golden file that joins the releases of `crm`.
     ReleaseFile,
+    /// A built release of `erp`, which has no migration. A bad one is unhealthy.
+    OtherRelease,
+    /// Built releases of both. With a bad change, the build of `erp` fails.
+    BothReleases,
     /// A new command that runs once. All such commands have the same program. It has no bad form.
     Command,
     /// The ssh key in a file that `shop` watches is replaced. The bad form also breaks a setting.
@@ -57,6 +61,10 @@ pub enum Disturbance {
     KillInBuild,
     /// As [`Disturbance::KillInLoad`], for `cfrun`.
     KillOfCfrun,
+    /// The next build of a release takes two seconds, and `cfrun` is killed at its beginning.
+    SlowBuild,
+    /// The next build of a release fails, as when a package index is down.
+    FailedBuild,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +85,7 @@ pub enum Step {
     Return,
 }
 
-const KINDS: [(Kind, &str); 15] = [
+const KINDS: [(Kind, &str); 17] = [
     (Kind::Content, "content"),
     (Kind::NewFile, "new-file"),
     (Kind::RemovedFile, "removed-file"),
@@ -91,11 +99,13 @@ const KINDS: [(Kind, &str); 15] = [
     (Kind::Release, "release"),
     (Kind::ReleaseAndSetting, "release-and-setting"),
     (Kind::ReleaseFile, "release-file"),
+    (Kind::OtherRelease, "other-release"),
+    (Kind::BothReleases, "both-releases"),
     (Kind::Command, "command"),
     (Kind::Key, "key"),
 ];
 
-const DISTURBANCES: [(Disturbance, &str); 10] = [
+const DISTURBANCES: [(Disturbance, &str); 12] = [
     (Disturbance::Drift, "drift"),
     (Disturbance::Stop, "stop"),
     (Disturbance::Drain, "drain"),
@@ -106,14 +116,18 @@ const DISTURBANCES: [(Disturbance, &str); 10] = [
     (Disturbance::KillInLoad, "kill-in-load"),
     (Disturbance::KillInBuild, "kill-in-build"),
     (Disturbance::KillOfCfrun, "kill-cfrun"),
+    (Disturbance::SlowBuild, "slow-build"),
+    (Disturbance::FailedBuild, "failed-build"),
 ];
 
 impl Disturbance {
     /// A rollout begins with web1, so kills happen there, and the host that comes late is web2.
     fn hosts(self) -> &'static [usize] {
         match self {
-            Disturbance::KillInLoad | Disturbance::KillInBuild | Disturbance::KillOfCfrun => &[0],
-            Disturbance::Join | Disturbance::Missed => &[1],
+            Disturbance::KillInLoad | Disturbance::KillInBuild | Disturbance::KillOfCfrun | Disturbance::SlowBuild => {
+                &[0]
+            }
+            Disturbance::Join | Disturbance::Missed | Disturbance::FailedBuild => &[1],
             _ => &[0, 1],
         }
     }

@@ -7,7 +7,9 @@ use crate::step::Kind;
 /// The one line of each file, by its path on a host.
 pub type Files = BTreeMap<String, String>;
 
-pub const SERVICES: [&str; 5] = ["shop", "web", "blog", "wall", "crm"];
+pub const SERVICES: [&str; 6] = ["shop", "web", "blog", "wall", "crm", "erp"];
+/// The services that run built releases.
+pub const APPLICATIONS: [&str; 2] = ["crm", "erp"];
 /// The file of `wall` before dsau has touched it.
 pub const VENDOR_FILE: (&str, &str) = ("/srv/wall/conf", "vendor");
 /// The file that the build of `blog` rewrites.
@@ -37,6 +39,8 @@ pub struct Tree {
     pub release: String,
     /// The built release of `crm`. The build fails if this begins with `bad-build`.
     pub built_release: String,
+    /// The same for `erp`.
+    pub other_release: String,
     /// The directory that the rule of `web` watches.
     web_directory: &'static str,
     /// The commands that run once, by their arguments.
@@ -81,6 +85,7 @@ impl Tree {
             secret: "v0".into(),
             release: "v0".into(),
             built_release: "v0".into(),
+            other_release: "v0".into(),
             web_directory: "/srv/web-a",
         }
     }
@@ -123,6 +128,11 @@ impl Tree {
                 self.set("/srv/crm/conf", format!("v{serial}"));
             }
             Kind::ReleaseFile => self.set("/opt/crm/conf/joined", text),
+            Kind::OtherRelease => self.other_release = text,
+            Kind::BothReleases => {
+                self.built_release = format!("v{serial}");
+                self.other_release = text.replace("bad", "bad-build");
+            }
             Kind::Command => self.marks.push(text),
             Kind::Key => {
                 self.set(KEY_FILE, public_key(serial));
@@ -202,6 +212,9 @@ impl Tree {
             files.insert(format!("/opt/crm/{path}"), text);
         }
         files.insert("/opt/crm/built".into(), self.built_release.clone());
+        for path in ["/opt/erp/version", "/opt/erp/built"] {
+            files.insert(path.into(), self.other_release.clone());
+        }
         files.insert(
             LOCK_FILE.into(),
             format!("lock for {}", self.golden["/srv/blog/version"]),
@@ -245,7 +258,9 @@ impl Tree {
             "  web1.opt_shop_changed:: \"/srv/bin/step migrate shop\"".into(),
             "  srv_blog_changed:: \"/srv/bin/step build blog\" umask=022".into(),
             "releases: any:: /opt/crm shared=uploads build=\"/srv/bin/step compile crm\" migrate=\"/srv/bin/step migrate crm\"".into(),
+            "  /opt/erp build=\"/srv/bin/step compile erp\"".into(),
             "services: any::".into(),
+            format!("  erp watch=/opt/erp {}", drained("erp")),
             format!("  crm watch=/opt/crm watch=/srv/crm {}", drained("crm")),
             format!("  shop watch=/opt/shop watch=/srv/shop {}", drained("shop")),
             format!("  blog watch=/srv/blog {}", drained("blog")),

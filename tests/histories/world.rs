@@ -5,6 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
+use crate::links::{self, LinkEvent};
 use crate::site::{HOSTS, KILLED, Output, SnapshotSite, parse_files};
 use crate::step::{Disturbance, Pace, Step};
 use crate::tree::{Files, SERVICES, Tree};
@@ -36,8 +37,7 @@ impl Event {
         if self.action != "migrate" {
             return None;
         }
-        let version = self.files.get("version")?;
-        version.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().ok()
+        serial_of(self.files.get("version")?)
     }
 
     /// Whether the agent is started to apply its policy.
@@ -45,6 +45,7 @@ impl Event {
         let queries = [
             "--dry-run",
             "--health",
+            "--activity",
             "--confirm",
             "--verify",
             "--pause",
@@ -117,6 +118,7 @@ pub struct Outcome {
     pub before: [Observation; 2],
     pub after: [Observation; 2],
     pub events: [Vec<Event>; 2],
+    pub links: [Vec<(&'static str, LinkEvent)>; 2],
     pub output: Output,
     /// The line of `cfshow --fleet --json` for each host.
     pub overview: [Value; 2],
@@ -155,7 +157,7 @@ impl Outcome {
         self.events[host].iter().any(Event::is_run) && !self.past.hosts[host].is_paused
     }
 
-    /// Whether the agent of this host, or cfrun, was killed.
+    /// Whether the agent of this host, its build, or cfrun was killed.
     pub fn is_interrupted(&self, host: usize) -> bool {
         self.output.status == KILLED && self.step != Step::Run
             || self.events[host].iter().any(|event| event.action == "kill")
@@ -170,6 +172,11 @@ impl Outcome {
             .filter(move |line| line.contains(text))
             .filter(names_host)
     }
+}
+
+/// The number in a version such as `bad-build7`.
+pub fn serial_of(version: &str) -> Option<usize> {
+    version.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().ok()
 }
 
 pub fn parse_log(text: &str) -> Vec<Event> {
@@ -219,7 +226,8 @@ impl World {
         let past = self.past.clone();
         let before = HOSTS.map(|host| self.observe(host));
         self.past.count += 1;
-        let output = self.perform(step);
+        let [first, second] = HOSTS.map(|host| self.site.on_host(host, ""));
+        let (output, links) = links::watch([&first, &second], || self.perform(step));
 
         let outcome = Outcome {
             step,
@@ -227,6 +235,7 @@ impl World {
             before,
             after: HOSTS.map(|host| self.observe(host)),
             events: HOSTS.map(|host| parse_log(&self.site.take_log(host))),
+            links,
             output,
             overview: self.overview(),
             addresses: HOSTS.map(|host| self.site.address(host)),
@@ -332,6 +341,8 @@ impl World {
             Disturbance::KillInLoad => self.set_trap(host, "load", "agent"),
             Disturbance::KillInBuild => self.set_trap(host, "build", "agent"),
             Disturbance::KillOfCfrun => self.set_trap(host, "load", "cfrun"),
+            Disturbance::SlowBuild => self.set_trap(host, "slow", "cfrun"),
+            Disturbance::FailedBuild => self.set_trap(host, "fail", "build"),
             Disturbance::Stop => {
                 known.is_disturbed = true;
                 self.site.stop_service(host, "shop")
