@@ -133,6 +133,7 @@ bench:
 	benches/scale
 	benches/rollout
 	benches/release
+	benches/release -b
 	benches/rollback
 	benches/cluster
 	benches/logs

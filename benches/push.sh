@@ -34,12 +34,12 @@ ssh_args = -o ControlMaster=auto -o ControlPersist=3600
 CONFIG
 }
 
-playbook() { # playbook NAME TASK
+playbook() { # playbook NAME TASK...: the last task notifies the service
     on master "cat >/root/$1.yml" <<PLAYBOOK
 - hosts: all
   gather_facts: false
   tasks:
-    - $2
+$(printf '    - %s\n' "${@:2}")
       notify: reload
   handlers:
     - name: reload
