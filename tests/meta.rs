@@ -325,7 +325,7 @@ const NOT_TYPED_IN_TESTS: &str =
 /// A text search finds forgotten options, but does not prove that a test checks their effect.
 #[test]
 fn options_are_documented_and_tested() {
-    let mut files = ["cli", "lab", "packages"]
+    let mut files = ["cli", "histories", "lab", "packages"]
         .map(|dir| rust_files(&root().join("tests").join(dir)))
         .concat();
     let others = ["tests/cases", "tests/scenarios"].map(|dir| fs::read_dir(root().join(dir)).unwrap());

@@ -1,4 +1,4 @@
-//! Which host migrates which database, and when. The machines are those of `releases`.
+//! Which host migrates which database in a push of `cfrun`, and when. The machines are those of `releases`.
 
 use crate::releases::{BUILT, Case, HOLD, MIGRATE, with_site};
 use crate::site::HOSTS;

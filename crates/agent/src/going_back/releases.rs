@@ -66,8 +66,10 @@ pub(super) fn switch_once(link: &Path, histories: &mut [History<'_>]) {
         change.path() == link && matches!(change.was(), ObjectState::Link { .. } | ObjectState::Nothing)
     };
     let is_after_directory = |history: &History<'_>| {
-        let mut changes = history.changes.iter();
-        changes.any(|change| change.path() == link && !is_switch(change))
+        history
+            .changes
+            .iter()
+            .any(|change| change.path() == link && !is_switch(change))
     };
 
     let end = histories.iter().position(is_after_directory).unwrap_or(histories.len());

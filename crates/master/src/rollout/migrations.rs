@@ -96,8 +96,11 @@ impl Migrations {
         migrations.hosts = names.iter().map(|name| host_of(name)).collect();
 
         let is_led = |followed: &&Application| {
-            let mut all = migrations.hosts.iter().flat_map(|host| &host.after);
-            all.any(|migration| precedes(migration, followed))
+            migrations
+                .hosts
+                .iter()
+                .flat_map(|host| &host.after)
+                .any(|migration| precedes(migration, followed))
         };
         let unled = Vec::from_iter(
             migrations
@@ -131,8 +134,10 @@ impl Migrations {
 
     /// Whether some host of the push has a rule for this path.
     pub fn has_link(&self, link: &str) -> bool {
-        let mut all = self.hosts.iter().flat_map(|host| &host.after);
-        all.any(|application| application.database.link == link)
+        self.hosts
+            .iter()
+            .flat_map(|host| &host.after)
+            .any(|application| application.database.link == link)
     }
 
     /// The path of a release that would be served before its migration, and a host that the push would need for that.
@@ -200,8 +205,10 @@ impl Migrations {
     /// The hosts that an earlier push has lost while they may have migrated a database of this push, each with the path of the rule.
     pub(super) fn lost(&self) -> BTreeSet<(String, String)> {
         let is_needed = |id: &DatabaseId| {
-            let mut all = self.hosts.iter().flat_map(Host::arriving);
-            all.any(|new| new.database.may_be(id))
+            self.hosts
+                .iter()
+                .flat_map(Host::arriving)
+                .any(|new| new.database.may_be(id))
         };
         self.migrating
             .0
@@ -220,8 +227,10 @@ impl Migrations {
     /// The release for whose migration a follower still waits.
     fn awaited_by(&self, host: usize) -> Option<&Application> {
         self.hosts.get(host)?.followed().find(|followed| {
-            let mut pending = self.hosts.iter().flat_map(|other| &other.pending);
-            pending.any(|migration| precedes(migration, followed))
+            self.hosts
+                .iter()
+                .flat_map(|other| &other.pending)
+                .any(|migration| precedes(migration, followed))
         })
     }
 
@@ -324,8 +333,10 @@ impl Migrations {
         for &number in skipped {
             let Some(host) = self.hosts.get(number) else { continue };
             let is_shared = |migration: &&Application| {
-                let mut others = skipped.iter().filter(|other| **other != number);
-                others.any(|other| self.hosts[*other].arriving().any(|new| precedes(migration, new)))
+                skipped
+                    .iter()
+                    .filter(|other| **other != number)
+                    .any(|other| self.hosts[*other].arriving().any(|new| precedes(migration, new)))
             };
             if let Some(application) = host.pending.iter().find(is_shared).or(self.awaited_by(number)) {
                 by_link
@@ -341,8 +352,10 @@ impl Migrations {
 /// The path of a followed release and one of the `others` that would migrate it, unless one of them has done so in an earlier push.
 fn missing_host(followed: &Application, others: &[Host]) -> Option<(String, String)> {
     let leads = |host: &&Host| host.after.iter().any(|migration| precedes(migration, followed));
-    let mut leaders = others.iter().filter(leads);
-    let first = leaders.clone().next()?;
-    let is_done = leaders.any(|host| host.before.iter().any(|old| old.key == followed.key));
+    let first = others.iter().find(leads)?;
+    let is_done = others
+        .iter()
+        .filter(leads)
+        .any(|host| host.before.iter().any(|old| old.key == followed.key));
     (!is_done).then(|| (followed.database.link.clone(), first.name.clone()))
 }

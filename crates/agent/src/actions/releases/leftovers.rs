@@ -48,7 +48,10 @@ pub(super) fn update(run: &mut Run<'_>) -> io::Result<()> {
 
 fn lines_of_rule(link: &Path, application: &Application) -> Vec<String> {
     let shown = link.display();
-    let mut lines = Vec::from_iter(application.drift.iter().map(|line| format!("rewritten: {line}")));
+    let mut lines = Vec::new();
+    if let Some(drift) = &application.drift {
+        lines.push(format!("rewritten: {drift}"));
+    }
     lines.extend(application.skipped_line().cloned());
     for original in &application.originals {
         let path = path_of(original);
