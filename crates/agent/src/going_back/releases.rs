@@ -56,8 +56,8 @@ pub(super) fn split_off_waiting(
     Some(held)
 }
 
-/// Leaves only the oldest switch, so that the link does not pass the releases in between. A directory that was in its place comes back by
-/// a change of its own, after that switch.
+/// Drops the switches after the oldest one that a service has not reverted, so that the link does not pass the releases in between. A
+/// directory that was in its place comes back by a change of its own, after that switch.
 pub(super) fn switch_once(link: &Path, histories: &mut [History<'_>]) {
     if current_id(link).is_none() {
         return;
@@ -77,7 +77,11 @@ pub(super) fn switch_once(link: &Path, histories: &mut [History<'_>]) {
     for history in histories[..end].iter_mut().rev() {
         if is_found {
             history.changes.retain(|change| !is_switch(change));
-        } else if let Some(change) = history.changes.iter_mut().find(|change| is_switch(change)) {
+        } else if let Some(change) = history
+            .changes
+            .iter_mut()
+            .find(|change| is_switch(change) && !change.is_void())
+        {
             change.include_later_changes();
             is_found = true;
         }
