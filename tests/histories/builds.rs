@@ -39,7 +39,8 @@ fn busy_host_names_its_build_until_another_release_ends_it() {
 
         case.release("v2", &[], "");
         case.interrupt(&[]);
-        assert_eq!(case.site.cfagent(0, &["--activity"]).text, "building: /opt/crm\n");
+        let activity = case.site.cfagent(0, &["--activity"]).text;
+        assert!(activity.starts_with("building: /opt/crm\n  'kill -- -"), "{activity}");
         let refusal = case.run(0).text;
         assert!(
             refusal.contains("building /opt/crm") && refusal.contains("'kill -- -"),
@@ -106,6 +107,24 @@ fn rebuild_is_a_rollout_beside_the_running_release() {
         case.push(&["--rollback"]);
         assert_eq!(case.steps(0), "drain restart undrain");
         assert_eq!(case.on(0, "cat /opt/crm/color"), "red");
+    });
+}
+
+#[test]
+fn corrected_setting_replaces_the_build_of_a_stopped_rollout() {
+    with_site(|case| {
+        case.rules(&format!("{COLORED} migrate=\"test ! -e /srv/broken\""));
+        set(case, "COLOR=red");
+        case.release("v1", &[], "");
+        case.push(&[]);
+
+        case.on(1, "touch /srv/broken");
+        case.release("v2", &[], "");
+        case.fails(&["--batch", "1"], "the migration failed");
+        case.on(1, "rm /srv/broken");
+        set(case, "COLOR=blue");
+        case.push(&["--batch", "1"]);
+        assert_eq!(HOSTS.map(|host| case.on(host, "cat /opt/crm/color")), ["blue"; 2]);
     });
 }
 
@@ -221,6 +240,50 @@ fn old_releases_are_kept_by_number_and_while_in_use() {
         let left = case.on(0, "readlink /opt/crm");
         case.push(&["--rollback"]);
         assert_eq!(case.on(0, &format!("cat {left}/key")), "secret");
+    });
+}
+
+#[test]
+fn job_that_names_the_link_keeps_its_release() {
+    with_site(|case| {
+        case.rules(BUILT);
+        case.release("v1", &[], "");
+        case.push(&[]);
+        case.on(
+            0,
+            "touch /srv/go; cd /; sh -c 'while test -e /srv/go; do sleep 0.1; done' /opt/crm/job >/dev/null 2>&1 &",
+        );
+        // The link leaves the release and comes back.
+        case.release("bad", &[], "");
+        case.fails(&["--exit-status"], "health check failed");
+        for version in 2..=7 {
+            case.release(&format!("v{version}"), &[], "");
+            case.push(&[]);
+        }
+        case.on(0, "rm /srv/go; grep -x v1 /opt/crm.releases/*/version");
+    });
+}
+
+#[test]
+fn push_ends_the_build_of_a_run_without_locks() {
+    with_site(|case| {
+        case.rules(&format!("{BUILT} build=\"grep -qv v2 version || {{ {HOLD}; }}\""));
+        case.release("v1", &[], "");
+        case.push(&[]);
+        case.site.stop(0);
+        case.release("v2", &[], "");
+        case.cfrun(&[]);
+        case.site.start(0);
+
+        case.on(0, "touch /srv/hold");
+        std::thread::scope(|scope| {
+            scope.spawn(|| case.site.cfagent(0, &["-K", "--no-splay"]));
+            support::wait_for("the build", || case.site.on_host(0, "/srv/held").exists());
+            case.release("v3", &[], "");
+            // The build would never end by itself.
+            case.push(&[]);
+        });
+        assert_eq!(case.loaded(0), "v3");
     });
 }
 

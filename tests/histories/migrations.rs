@@ -57,6 +57,42 @@ fn each_database_has_a_first_host() {
     });
 }
 
+#[test]
+fn host_that_changes_its_database_migrates_the_new_one() {
+    with_site(|case| {
+        case.rules(&format!(
+            "releases: web1:: /opt/crm database=$(database)\n web2:: /opt/crm database=$(database) {MIGRATE}"
+        ));
+        case.site.write("values/web1.toml", "database = 'east'");
+        case.site.write("values/web2.toml", "database = 'west'");
+        case.release("v1", &[], "");
+        case.push(&[]);
+        case.release("v2", &[], "");
+        case.push(&[&case.site.address(1)]);
+        case.steps(1);
+
+        case.site.write("values/web2.toml", "database = 'east'");
+        case.fails(&[&case.site.address(0)], "before its migration");
+        assert!(case.push(&[]).contains("so it is a rollout"));
+        assert_eq!((case.steps(1), case.loaded(0)), ("migrate".into(), "v2".into()));
+        case.push(&["--rollback"]);
+        assert!(!has_migrated(case, 1));
+    });
+}
+
+#[test]
+fn repeated_command_completes_an_interrupted_push() {
+    with_site(|case| {
+        case.rules(&format!("{BUILT} build=\"{HOLD}\" {MIGRATE}"));
+        case.release("v1", &[], "");
+        case.interrupt(&[]);
+        case.site.await_agents();
+        case.on(0, "rm /srv/hold");
+        case.push(&[]);
+        assert_eq!(HOSTS.map(|host| case.loaded(host)), ["v1"; 2]);
+    });
+}
+
 /// The host that has joined at the later release ends in this `state`.
 fn old_migration_runs_only_when_asked(database: &str, state: &str) {
     with_site(|case| {
@@ -171,8 +207,10 @@ fn lost_host_blocks_its_database() {
             &["--allow-stopped", "--allow-lost", &second],
             "is still running the migration",
         );
+        case.fails(&["--migrate", "/opt/crm", &second], "is still running the migration");
         case.site.stop(0);
         case.fails(&["--allow-stopped"], "was lost while it may have run the migration");
+        case.fails(&["--migrate", "/opt/crm", &second], "was lost while");
         assert_eq!(case.steps(1), "");
 
         // The migration ends, but its release is withdrawn.

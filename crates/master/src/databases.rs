@@ -111,7 +111,10 @@ impl Database {
     /// Records that a push gives a release to these hosts.
     pub fn give(&mut self, id: &DatabaseId, key: &str, hosts: &BTreeSet<String>, now: i64) {
         // A declared database has one order, whichever of its hosts get a release.
-        if id.is_declared_shared() && self.first_visit(key).is_some() {
+        if id.is_declared_shared()
+            && let Some(first) = self.first_visit(key)
+        {
+            self.visits[first].hosts.extend(hosts.iter().cloned());
             return;
         }
         if !id.is_declared_shared() && hosts.iter().any(|host| self.has_passed(key, host)) {
@@ -164,6 +167,15 @@ impl Databases {
 
     pub fn standing(&self, id: &DatabaseId, key: &str) -> Option<Standing> {
         self.0.get(&id.link)?.get(&id.name)?.standing(key)
+    }
+
+    /// Whether a host brings a release from another declared database to one that has not been given it.
+    pub fn is_brought(&self, id: &DatabaseId, key: &str, host: &str) -> bool {
+        let has_it =
+            |(name, database): (&String, &Database)| !name.is_empty() && database.visit_of(key, host).is_some();
+        !id.name.is_empty()
+            && self.standing(id, key).is_none()
+            && self.0.get(&id.link).is_some_and(|all| all.iter().any(has_it))
     }
 }
 

@@ -59,14 +59,26 @@ pub struct Release {
     pub rebuild: i64,
     /// When it has last become current, in seconds since the epoch; 0 if it never has, or under version 0.7.
     pub switched: i64,
+    /// From its first switch until the link has last left it, in milliseconds since the epoch. 0 stands for an unknown start, and for no
+    /// end.
+    pub served_from: i64,
+    pub served_until: i64,
     /// The link has come here, and the services or the trial have not accepted that yet. If the link is elsewhere, they have rejected it.
     pub is_unproved: bool,
+}
+
+impl Release {
+    /// Whether these settings are neither those of its build nor the last with which it has served, as far as that is known.
+    pub fn has_never_had(&self, settings: &str) -> bool {
+        self.settings.as_deref().is_some_and(|built| built != settings)
+            && self.lacks_settings.as_deref() != Some(settings)
+    }
 }
 
 /// A migration that the current release lacks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Skipped {
-    /// As in [`Application::migrations`].
+    /// Without its database.
     pub key: String,
     /// Its line among the leftovers; `None` if a shared database excuses it.
     pub line: Option<String>,
@@ -92,7 +104,7 @@ pub struct Application {
     pub originals: BTreeSet<String>,
     /// Of the newest release whose migration has begun: when it was pushed.
     pub newest: i64,
-    /// The keys of the last migrations that have succeeded, the oldest first.
+    /// The keys of the last migrations that have succeeded, the oldest first; each with `@` and its database, if that is declared.
     pub migrations: Vec<String>,
     pub skipped: Option<Skipped>,
     pub started: Option<Started>,
@@ -175,6 +187,17 @@ impl ReleaseRecords {
 }
 
 impl Application {
+    /// Notes that the link leads to this release, and since `now` no longer to another one. `now` is in milliseconds since the epoch.
+    pub fn note_current(&mut self, current: &str, now: i64) {
+        for (id, release) in &mut self.releases {
+            if id == current {
+                release.served_until = 0;
+            } else if release.served_until == 0 && (release.switched != 0 || release.served_from != 0) {
+                release.served_until = now;
+            }
+        }
+    }
+
     pub fn skipped_line(&self) -> Option<&String> {
         self.skipped.as_ref()?.line.as_ref()
     }

@@ -21,13 +21,15 @@ fn other_builds<'a>(
     application.releases.iter().filter(move |(id, _)| is_other(id))
 }
 
-/// `current` is the ID that the link leads to, and `rebuild` the time of the revision's `cfrun --rebuild`.
+/// `current` is the ID that the link leads to, and `rebuild` the time of the revision's `cfrun --rebuild`. `reachable` has the
+/// slots of the generations that a rollback can reach.
 pub fn choose(
     application: &Application,
     spec: &Spec,
     current: Option<&str>,
     settings: &Settings,
     rebuild: i64,
+    reachable: &[u64],
 ) -> Choice {
     let stem = stem_of(&spec.id);
     let exists = |id: &str| releases_dir(&spec.link).join(id).is_dir();
@@ -46,8 +48,13 @@ pub fn choose(
 
     // A build that the link has left without a proof was rejected.
     let is_usable = |id: &str, release: &Release| release.is_built && !release.is_unproved && exists(id);
+    // The settings may have been corrected because of a build that has failed later, as in its migration or on another host.
+    let may_be_stale = |release: &Release| {
+        let is_way_back = release.generations.iter().any(|slot| reachable.contains(slot));
+        !is_way_back && spec.may_build_settings_in() && release.has_never_had(&settings.all)
+    };
     let earlier = other_builds(application, spec, current)
-        .filter(|(id, release)| is_usable(id, release) && fits(release))
+        .filter(|(id, release)| is_usable(id, release) && fits(release) && !may_be_stale(release))
         .max_by_key(|(_, release)| (release.rebuild, release.switched));
     if let Some((id, _)) = earlier {
         return built(id);

@@ -180,6 +180,11 @@ impl Spec {
     pub fn migration_key(&self, offer: &Offer) -> String {
         digest(offer, std::slice::from_ref(&self.migrate))
     }
+
+    /// Whether it has a build, and does not say which settings that reads.
+    pub fn may_build_settings_in(&self) -> bool {
+        !self.build.is_empty() && self.inputs.is_empty()
+    }
 }
 
 /// The paths that are not below another one.

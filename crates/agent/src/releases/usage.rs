@@ -2,30 +2,48 @@
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
+use nix::sys::time::TimeValLike;
+use nix::time::{ClockId, clock_gettime};
 
 use super::releases_dir;
 use crate::records::releases::Application;
+use dsau_base::sys::clock;
 use dsau_base::sys::procfs::{self, Stat};
 
 /// The unit of [`Stat::start`], which is the same on all Linux systems.
-const TICKS_PER_SECOND: u64 = 100;
+const TICK_MILLIS: i64 = 10;
+/// How long a process may take from its start until it resolves the link.
+const START_MILLIS: i64 = 1000;
 
 /// A process uses a release if it has its working directory, its program, an open file or a mapped one there, or names it in its arguments.
-/// An interpreter may have none of the first four, and name only the link; it then uses the release that was current at its start.
+/// An interpreter may have none of the first four, and name only the link; it then uses a release that was current at its start.
 pub fn is_in_use(link: &Path, application: &Application, id: &str) -> bool {
     let named = releases_dir(link).join(id);
     let Ok(real) = named.canonicalize() else { return false };
     let boot = boot_time();
+    let was_current_at_start = |process: &Stat| {
+        let start = boot + process.start.cast_signed() * TICK_MILLIS;
+        application
+            .releases
+            .get(id)
+            .is_some_and(|release| (release.served_from - START_MILLIS..=release.served_until).contains(&start))
+    };
     procfs::processes().any(|process| {
         let proc = PathBuf::from(format!("/proc/{}", process.pid));
         let arguments = fs::read(proc.join("cmdline")).unwrap_or_default();
-        has_file_in(&proc, &real)
-            || names(&arguments, &named)
-            || (names(&arguments, link) && current_at_start(application, &process, boot) == Some(id))
+        let is_named = names(&arguments, &named) || (names(&arguments, link) && was_current_at_start(&process));
+        has_file_in(&proc, &real) || (is_named && [&real, link].iter().any(|path| sees_at(&proc, path, &real)))
     })
+}
+
+/// Whether `path` is the directory `dir` for a process. In a container, it may be another one.
+fn sees_at(proc: &Path, path: &Path, dir: &Path) -> bool {
+    let identity = |path: &Path| fs::symlink_metadata(path).map(|stat| (stat.dev(), stat.ino())).ok();
+    identity(&proc.join("root").join(path.strip_prefix("/").unwrap_or(path))) == identity(dir)
 }
 
 fn has_file_in(proc: &Path, dir: &Path) -> bool {
@@ -43,21 +61,8 @@ fn names(text: &[u8], dir: &Path) -> bool {
     text.contains_str([dir.as_os_str().as_bytes(), b"/"].concat())
 }
 
-/// In seconds since the epoch.
-fn boot_time() -> u64 {
-    let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
-    stat.lines()
-        .find_map(|line| line.strip_prefix("btime ")?.parse().ok())
-        .unwrap_or_default()
-}
-
-fn current_at_start<'a>(application: &'a Application, process: &Stat, boot: u64) -> Option<&'a str> {
-    // Both parts of the sum are rounded down, and a service starts right after its switch.
-    let start = i64::try_from(boot + process.start / TICKS_PER_SECOND + 1).ok()?;
-    let (id, _) = application
-        .releases
-        .iter()
-        .filter(|(_, release)| (1..=start).contains(&release.switched))
-        .max_by_key(|(_, release)| release.switched)?;
-    Some(id)
+/// In milliseconds since the epoch.
+fn boot_time() -> i64 {
+    let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |time| time.num_milliseconds());
+    clock::milliseconds() - uptime
 }

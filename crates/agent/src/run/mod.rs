@@ -263,6 +263,11 @@ impl<'a> Run<'a> {
         result
     }
 
+    /// See [`Sources::hang_up`](crate::sources::Sources::hang_up).
+    pub fn hang_up(&mut self) {
+        self.query.sources.hang_up();
+    }
+
     /// In a method: writes the arguments that are files, which services may watch. False after a failure.
     pub fn write_arguments(&mut self) -> bool {
         if self.effects.dry {

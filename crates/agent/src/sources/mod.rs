@@ -43,6 +43,9 @@ pub trait Sources {
         Vec::new()
     }
 
+    /// Closes the connections until they are needed again, so that another run of this host can use the servers.
+    fn hang_up(&mut self) {}
+
     /// Tells the servers which policy runs here.
     fn runs(&mut self, _policy: &CurrentPolicy) {}
 

@@ -320,6 +320,10 @@ impl Sources for Servers {
         }
     }
 
+    fn hang_up(&mut self) {
+        self.open.values_mut().for_each(Remote::hang_up);
+    }
+
     fn runs(&mut self, policy: &CurrentPolicy) {
         if self.policy.as_ref() == Some(policy) {
             return;

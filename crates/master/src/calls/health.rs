@@ -1,12 +1,18 @@
 //! Asks a host whether its services with `drain=` take requests, whether a revision would drain them, and whether it runs a migration.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bstr::BString;
 
 use super::Run;
 use super::events::AgentEvent;
-use dsau_transfer::fsx::Revision;
+use dsau_base::sys::wait;
+use dsau_transfer::fsx::{Revision, SourceError};
+
+/// A host notices a closed connection when it next writes to it, which is every two seconds.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_POLL: Duration = Duration::from_millis(500);
 
 /// Whether a host takes requests. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,7 +72,10 @@ impl Run<'_> {
     pub(crate) fn is_migrating(&self, host: usize, link: &str) -> Option<bool> {
         let expected = format!("migrating: {link}");
         let mut is_migrating = false;
-        let mut remote = self.connect(host).ok()?;
+        // The host may not have noticed yet that the connection of an interrupted push has ended.
+        let is_final =
+            |result: &Result<_, SourceError>| !result.as_ref().is_err_and(SourceError::is_repeated_connection);
+        let mut remote = wait::poll(CLOSE_TIMEOUT, CLOSE_POLL, || self.connect(host), is_final).ok()?;
         remote
             .exec(&["--activity".into()], &[], &mut |line| {
                 is_migrating |= *line == expected

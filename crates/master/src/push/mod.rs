@@ -55,7 +55,7 @@ use crate::calls::{CallResult, Connector, Run};
 use crate::checkout::{Gap, GitError};
 use crate::downloads::DownloadStore;
 use crate::history::{Mark, Push, TreeState};
-use crate::rollout::{Batches, DrainLimit, Event, Migrations, Rollout, RolloutError, Stopped};
+use crate::rollout::{Batches, DrainLimit, Event, LostHosts, Migrations, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
 use dsau_base::sys::memory::release_free_heap;
@@ -411,6 +411,18 @@ impl<'a> Prepared<'a> {
             standbys.release(observe);
         }
         ended
+    }
+
+    /// Calls the hosts one at a time, for the migration of the built release at `link`.
+    pub fn migrate(
+        &self,
+        lost: &LostHosts<'_>,
+        link: &str,
+        observe: &mut dyn FnMut(Event<'_>),
+    ) -> Result<(), RolloutError> {
+        lost.migrate(self.master, link, &self.caller(lost.run), &mut |progress| {
+            observe(Event::Call(progress))
+        })
     }
 
     /// Returns a function that runs the agent of a host with its revision. Its argument is an index into `run.hosts`.

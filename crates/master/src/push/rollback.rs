@@ -66,7 +66,7 @@ impl Prepared<'_> {
 
         // `is_new` means that the tree is new to some of the hosts, so that it may bring them a change that was stopped.
         if rollback.is_new {
-            request.check_stopped(staging, &rollback.tree, self.rules, operator)?;
+            request.check_stopped(staging, &rollback.tree, self.rules, &self.migrations, operator)?;
         }
         self.is_repeatable = self.rules.rollback_undoes_last_attempt && (is_repeated || !moves.is_empty());
         if moves.is_empty() && is_repeated {

@@ -27,11 +27,16 @@ impl Request<'_> {
         staging: &Staging<'_>,
         tree: &TreeState,
         rules: SiteRules,
+        migrations: &Migrations,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
         let mut causes = vec![StopCause::Rollback];
         if self.pace != Pace::Batches {
-            causes.extend([StopCause::Failure, StopCause::Interruption]);
+            causes.push(StopCause::Failure);
+            // Such a push is a rollout too, and completes the interrupted one.
+            if !migrations.needs_rollout() {
+                causes.push(StopCause::Interruption);
+            }
         }
         let Some(found) = staging.stopped_change(tree, self.hosts, &causes)? else {
             return Ok(());
@@ -132,14 +137,13 @@ impl Prepared<'_> {
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
         super::old_agents::check(staging, &frozen, request, operator)?;
         self.review(staging, &frozen, checked, request, operator)?;
-        request.check_stopped(staging, &frozen, self.rules, operator)?;
+        self.plan_migrations(staging, (&frozen, source.dir()), request, operator)?;
+        request.check_stopped(staging, &frozen, self.rules, &self.migrations, operator)?;
         if let Some((revision, hosts)) = staging.spread_rollback(&frozen, request.hosts)?
             && !self.rules.rollback_spares_others
         {
             operator.tell(Notice::RollbackSpreads(revision, &hosts));
         }
-
-        self.plan_migrations(staging, (&frozen, source.dir()), request, operator)?;
 
         // Record the push in the history. A dry run only needs a revision to offer. In a move, 0 stands for the new revision.
         let before = request
@@ -178,7 +182,7 @@ impl Prepared<'_> {
         if source.is_from_checkout() {
             plan.set_checkout(number);
         }
-        if self.pace == Pace::AtOnce && self.migrations.needs_order() {
+        if self.pace == Pace::AtOnce && self.migrations.needs_rollout() {
             self.pace = Pace::Batches;
             let log = self.master.push_log().map_err(PushError::History)?;
             log.amend(number, |push| push.stopped = true)

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::RolloutError;
 use super::applications::{Application, Applications};
+use super::lost::LostHosts;
 use crate::Master;
 use crate::calls::CallResult;
 use crate::databases::{DatabaseId, Databases, Migrating};
@@ -22,6 +23,7 @@ use dsau_policy::Membership;
 struct Host {
     /// As the records have it.
     name: String,
+    /// Without the releases that it has had for another database.
     before: Vec<Application>,
     after: Vec<Application>,
     /// Its new migrations that no host of their database has completed yet.
@@ -29,11 +31,16 @@ struct Host {
 }
 
 impl Host {
-    /// The releases or commands that it has not had before, for databases that it may share.
-    fn arriving(&self) -> impl Iterator<Item = &Application> {
+    /// The releases or commands that it has not had before.
+    fn changed(&self) -> impl Iterator<Item = &Application> {
         self.after
             .iter()
-            .filter(|new| !new.database.is_own() && !self.before.iter().any(|old| old.is_like(new)))
+            .filter(|new| !self.before.iter().any(|old| old.is_like(new)))
+    }
+
+    /// Those of them whose databases it may share.
+    fn arriving(&self) -> impl Iterator<Item = &Application> {
+        self.changed().filter(|new| !new.database.is_own())
     }
 
     fn new_migrations(&self) -> impl Iterator<Item = &Application> {
@@ -79,6 +86,7 @@ impl Migrations {
             return Ok(migrations);
         };
 
+        let earlier = Databases::read(staging.master())?;
         let mut revisions = HashMap::new();
         let mut host_of = |name: &str| {
             let revision = staging.targets().revision_of(name).number;
@@ -90,6 +98,12 @@ impl Migrations {
                 after: pushed.of_host(name),
                 pending: Vec::new(),
             };
+            host.before.retain(|old| {
+                let is_brought = |new: &Application| {
+                    new.database.link == old.database.link && earlier.is_brought(&new.database, &old.key, &host.name)
+                };
+                !host.after.iter().any(is_brought)
+            });
             host.pending = host.new_migrations().cloned().collect();
             host
         };
@@ -119,7 +133,7 @@ impl Migrations {
             migrations.missing = unled.iter().find_map(|followed| missing_host(followed, &others));
         }
 
-        migrations.earlier = Databases::read(staging.master())?;
+        migrations.earlier = earlier;
         migrations.migrating = Migrating::read(staging.master())?;
         // A host that was removed from the site blocks nothing.
         let is_managed = |host: &str| managed.iter().any(|name| normalized_host_name(name) == host);
@@ -127,9 +141,9 @@ impl Migrations {
         Ok(migrations)
     }
 
-    /// Whether the push has a migration that one host must run first.
-    pub fn needs_order(&self) -> bool {
-        self.hosts.iter().any(|host| !host.pending.is_empty())
+    /// Whether the push has a new migration, which makes it a rollout.
+    pub fn needs_rollout(&self) -> bool {
+        self.hosts.iter().any(|host| host.changed().any(Application::migrates))
     }
 
     /// Whether some host of the push has a rule for this path.
@@ -202,26 +216,15 @@ impl Migrations {
         !self.begun.is_empty()
     }
 
-    /// The hosts that an earlier push has lost while they may have migrated a database of this push, each with the path of the rule.
-    pub(super) fn lost(&self) -> BTreeSet<(String, String)> {
+    /// Fails while a host of an earlier push may be migrating a database of this one.
+    pub(super) fn check_lost(&mut self, master: &Master, lost: &LostHosts<'_>) -> Result<(), RolloutError> {
         let is_needed = |id: &DatabaseId| {
             self.hosts
                 .iter()
                 .flat_map(Host::arriving)
                 .any(|new| new.database.may_be(id))
         };
-        self.migrating
-            .0
-            .iter()
-            .filter(|(_, id)| is_needed(id))
-            .map(|(host, id)| (host.clone(), id.link.clone()))
-            .collect()
-    }
-
-    /// A lost host is back, or the administrator has given it up.
-    pub(super) fn forget_lost(&mut self, master: &Master, host: &str, link: &str) -> io::Result<()> {
-        self.migrating.0.retain(|(other, id)| other != host || id.link != link);
-        self.migrating.save(master)
+        lost.check(master, &mut self.migrating, is_needed)
     }
 
     /// The release for whose migration a follower still waits.
@@ -312,11 +315,11 @@ impl Migrations {
         }
     }
 
-    /// Takes a call after which a host may no longer be migrating: an agent sends its report only when its commands have ended.
+    /// Takes a call after which a host may no longer be migrating.
     pub(super) fn note_end(&mut self, master: &Master, number: usize, result: &CallResult) {
         let before = self.migrating.0.len();
         if let Some(host) = self.hosts.get(number)
-            && result.report.as_ref().is_some_and(|report| !report.partial)
+            && result.has_ended_commands()
         {
             self.migrating.0.retain(|(name, _)| *name != host.name);
         }

@@ -12,6 +12,7 @@
 //! | `canaries` | which hosts may be in one batch, and what stays untested |
 //! | `drain_limit` | how many hosts of a service may be drained together, also in a rollback |
 //! | `migrations`, `applications` | the host that runs a migration first, and alone; the built releases of each host |
+//! | `lost` | the hosts that may still be migrating; `cfrun --migrate` |
 //! | `proof` | when a host is good |
 //! | `witnesses` | whether the master still serves its clients |
 //! | `stop` | the way back |
@@ -19,6 +20,7 @@
 mod applications;
 mod canaries;
 mod drain_limit;
+mod lost;
 mod migrations;
 mod proof;
 mod queue;
@@ -37,8 +39,8 @@ use canaries::Canaries;
 pub(crate) use drain_limit::DrainLimit;
 use dsau_base::hosts::BatchSizes;
 use dsau_base::sys::memory::release_free_heap;
-use dsau_base::text::same_host;
 use dsau_policy::SiteRules;
+pub use lost::LostHosts;
 pub(crate) use migrations::Migrations;
 use proof::Proofs;
 use queue::{Batch, Queue};
@@ -125,7 +127,7 @@ pub enum RolloutError {
     },
     #[error("{host} was lost while it may have run the migration of {link}, and does not answer")]
     LostInMigration { host: String, link: String },
-    #[error("{host} is still running the migration of {link} for an earlier push")]
+    #[error("{host} is still running the migration of {link}")]
     StillMigrating { host: String, link: String },
     #[error(transparent)]
     Staging(#[from] StagingError),
@@ -146,7 +148,12 @@ impl Rollout<'_> {
         self.spare_last(staging, &queue.last_in_service(&drains), &drains)?;
 
         let site = staging.master().clone();
-        self.find_lost(&site, migrations)?;
+        let lost = LostHosts {
+            run: self.run,
+            clients: self.batches.clients,
+            are_ignored: self.batches.ignores_lost,
+        };
+        migrations.check_lost(&site, &lost)?;
 
         let all = Vec::from_iter(0..self.run.hosts.len());
         // The most hosts of a batch that may get a change before some host has proved it.
@@ -246,24 +253,6 @@ impl Rollout<'_> {
             observe,
         )?;
         Ok(None)
-    }
-
-    /// Fails unless the hosts that earlier pushes have lost in a migration are back, and have ended it.
-    fn find_lost(&self, master: &Master, migrations: &mut Migrations) -> Result<(), RolloutError> {
-        for (host, link) in migrations.lost() {
-            let answer = [self.run, self.batches.clients].into_iter().find_map(|run| {
-                let number = run.hosts.iter().position(|other| same_host(&other.name, &host))?;
-                Some(run.is_migrating(number, &link))
-            });
-            match answer.flatten() {
-                Some(true) => return Err(RolloutError::StillMigrating { host, link }),
-                None if !self.batches.ignores_lost => return Err(RolloutError::LostInMigration { host, link }),
-                _ => migrations
-                    .forget_lost(master, &host, &link)
-                    .map_err(StagingError::from)?,
-            }
-        }
-        Ok(())
     }
 
     /// After the wait that follows a good `batch`: returns the hosts so far that have failed since. The batch is at the end of `touched`.

@@ -58,6 +58,13 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_POLL: Duration = Duration::from_millis(20);
 
+impl SourceError {
+    /// Whether the server admits one connection of each client, and has another one of this client.
+    pub fn is_repeated_connection(&self) -> bool {
+        matches!(self, SourceError::Refused(why) if why.ends_with(wire::REPEATED_CONNECTION))
+    }
+}
+
 impl Remote {
     pub(super) fn open(params: ConnectParams, socket: Socket) -> Result<Self, SourceError> {
         let mut session = params.greet(socket)?;
@@ -253,13 +260,19 @@ impl Remote {
         Ok(session)
     }
 
-    /// Closes the connection, and makes a new one. That has the revision of the run if `is_pinned` says so of the offered one, which is
-    /// returned.
-    fn replace_connection(&mut self, is_pinned: impl Fn(&Revision) -> bool) -> Result<Option<Revision>, SourceError> {
+    /// Closes the connection. The next request makes a new one.
+    pub fn hang_up(&mut self) {
         if let Some(stream) = self.stream.take() {
             stream.close();
         }
-        let is_final = |result: &Result<Session, SourceError>| !matches!(result, Err(SourceError::Refused(why)) if why.ends_with(wire::REPEATED_CONNECTION));
+    }
+
+    /// Closes the connection, and makes a new one. That has the revision of the run if `is_pinned` says so of the offered one, which is
+    /// returned.
+    fn replace_connection(&mut self, is_pinned: impl Fn(&Revision) -> bool) -> Result<Option<Revision>, SourceError> {
+        self.hang_up();
+        let is_final =
+            |result: &Result<Session, SourceError>| !result.as_ref().is_err_and(SourceError::is_repeated_connection);
         let mut session = wait::poll(CLOSE_TIMEOUT, CLOSE_POLL, || self.reconnect(), is_final)?;
 
         if session.revision.as_ref().is_none_or(is_pinned) {

@@ -30,11 +30,15 @@ pub fn facts(paths: &Paths) -> Result<Exit, Fail> {
 
 /// cfrun(8) reads these lines.
 pub fn activity(paths: &Paths) -> Result<Exit, Fail> {
-    let line = |activity: Activity| {
+    let lines = |activity: Activity| {
         let verb = if activity.is_migration { "migrating" } else { "building" };
-        format!("{verb}: {}", key_of(activity.link.as_os_str().as_encoded_bytes()))
+        let link = key_of(activity.link.as_os_str().as_encoded_bytes());
+        [
+            format!("{verb}: {link}"),
+            format!("  'kill -- -{}' ends it", activity.group),
+        ]
     };
-    print(Activity::all(&paths.state()).into_iter().map(line))
+    print(Activity::all(&paths.state()).into_iter().flat_map(lines))
 }
 
 /// Prints the result of a run with [`dsau_agent::RunOptions::checks_health`]. cexec(1) and cfrun(8) read these lines.

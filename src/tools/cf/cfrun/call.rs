@@ -30,7 +30,7 @@ use dsau_master::attempts::{self, AttemptResult};
 use dsau_master::calls::{Connector, Lacks, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
 use dsau_master::push::{Kind, Pace, Prepared, Request, Source};
-use dsau_master::rollout::{Batches, RolloutError};
+use dsau_master::rollout::{Batches, LostHosts, RolloutError};
 use dsau_master::staging::Staging;
 use dsau_master::{Master, PushLock};
 
@@ -363,9 +363,18 @@ impl<'a> Call<'a> {
         });
 
         // `Ok(None)` means that the call was completed; `Ok(Some(_))` and an error mean that a rollout was stopped.
-        let ended = match &mut push {
-            Some(push) => push.call(run, batches.as_ref(), &mut |event| results.observe(event)),
-            None => {
+        let ended = match (&mut push, &options.migrate) {
+            (Some(push), Some(link)) if self.pace != Pace::Preview => {
+                let lost = LostHosts {
+                    run,
+                    clients: &clients,
+                    are_ignored: options.allow_lost,
+                };
+                push.migrate(&lost, link, &mut |event| results.observe(event))
+                    .map(|()| None)
+            }
+            (Some(push), _) => push.call(run, batches.as_ref(), &mut |event| results.observe(event)),
+            (None, _) => {
                 let all: Vec<usize> = (0..run.hosts.len()).collect();
                 run.each(&all, &|host| run.call(host, None), &mut |progress| {
                     results.call(progress)
@@ -466,10 +475,10 @@ fn rollout_failed(error: RolloutError) -> Fail {
             fail.hint("repeat the command when that host can go first, or leave out the hosts of its database")
         }
         RolloutError::LostInMigration { .. } => fail
-            .hint("no host was changed; repeat the command when it answers")
+            .hint("repeat the command when it answers")
             .hint("if it is certain that its migration has ended, as after a power cut, add --allow-lost"),
         RolloutError::StillMigrating { .. } => {
-            fail.hint("no host was changed; repeat the command when 'cfagent --activity' prints nothing there")
+            fail.hint("repeat the command when it has ended; 'cfagent --activity' there shows it, and how to end it")
         }
         _ => fail,
     }

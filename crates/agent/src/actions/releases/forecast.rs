@@ -77,7 +77,11 @@ pub(super) fn show(run: &mut Run<'_>, goal: &Goal) -> Result<bool, ReleaseError>
     }
 
     let need = migration::need(&application, goal);
-    let skip = migration::explanation(need, goal).filter(|_| *present != Present::Wanted);
+    let skip = if *present == Present::Wanted {
+        None
+    } else {
+        migration::explanation(need, goal)
+    };
     for text in goal.stale_settings(&application).into_iter().chain(skip) {
         run.effects
             .report

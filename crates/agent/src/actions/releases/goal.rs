@@ -43,7 +43,15 @@ impl Goal {
 
         let current = Present::at(run, &spec)?.id(&spec);
         let application = Application::read(&state, link);
-        let choice = choice::choose(&application, &spec, current.as_deref(), &settings, label.rebuild);
+        let reachable = crate::trial::reachable(&state);
+        let choice = choice::choose(
+            &application,
+            &spec,
+            current.as_deref(),
+            &settings,
+            label.rebuild,
+            &reachable,
+        );
         spec.id = choice.id;
         Ok(Some(Goal {
             present: Present::at(run, &spec)?,
@@ -60,13 +68,7 @@ impl Goal {
     /// The warning that the settings have changed, if the chosen build does not follow them and no run has said so.
     pub fn stale_settings(&self, application: &Application) -> Option<String> {
         let release = application.releases.get(&self.spec.id)?;
-        let now = Some(&self.settings.all);
-        let is_new = release.settings.is_some()
-            && ![&release.settings, &release.lacks_settings]
-                .map(Option::as_ref)
-                .contains(&now);
-        let may_be_built_in = self.is_built && !self.spec.build.is_empty() && self.spec.inputs.is_empty();
-        (is_new && may_be_built_in).then(|| {
+        (self.is_built && self.spec.may_build_settings_in() && release.has_never_had(&self.settings.all)).then(|| {
             let link = self.spec.link.display();
             format!("its settings have changed, but nothing is built; if the build reads them, use 'cfrun --rebuild {link}' or buildinput=")
         })

@@ -10,8 +10,8 @@ use crate::actions::files::Missing;
 use crate::records::leftovers;
 use crate::records::releases::{Application, Skipped};
 use crate::records::remnant::Remnant;
-use crate::releases::Database;
 use crate::releases::command::{Commands, Step};
+use crate::releases::{Database, Spec};
 use crate::reporting::event::ChangeKind;
 
 /// The number of migrations that a host remembers.
@@ -40,14 +40,32 @@ pub(super) fn need(application: &Application, goal: &Goal) -> Need {
     }
 
     let key = spec.migration_key(offer);
-    let has_run = application.migrations.contains(&key);
+    let is_this = |done: &String| is_same_migration(done, &entry(spec, &key));
+    let has_run = application.migrations.iter().any(is_this);
     let is_pushed_again = goal.present != Present::Wanted && offer.pushed > application.newest;
     match (has_run, obstacle(application, goal, &key)) {
         (false, obstacle) => obstacle.unwrap_or(Need::Run),
         (true, _) if !is_pushed_again => Need::Nothing,
         // Somebody may have taken the migration back together with its release.
-        (true, None) if application.migrations.last() == Some(&key) => Need::Run,
+        (true, None) if application.migrations.last().is_some_and(is_this) => Need::Run,
         (true, _) => Need::NotAgain,
+    }
+}
+
+/// The entry of a migration in [`Application::migrations`].
+fn entry(spec: &Spec, key: &str) -> String {
+    match spec.database.name() {
+        "" => key.into(),
+        name => format!("{key}@{name}"),
+    }
+}
+
+/// A database that is not declared may be any.
+fn is_same_migration(one: &str, other: &str) -> bool {
+    match (one.split_once('@'), other.split_once('@')) {
+        (Some((key, _)), None) => key == other,
+        (None, Some((key, _))) => key == one,
+        _ => one == other,
     }
 }
 
@@ -78,12 +96,19 @@ pub(super) fn explanation(need: Need, goal: &Goal) -> Option<String> {
     };
     let link = goal.spec.link.display();
     Some(format!(
-        "the migration is skipped, because {why}; 'cfrun --migrate {link} HOST' runs it"
+        "the migration is skipped, because {why}; if it is needed, use 'cfrun --migrate {link} HOST'"
     ))
 }
 
 impl Deployment<'_, '_> {
     pub fn migrate_if_due(&mut self) -> Result<(), ReleaseError> {
+        // What has run before the database was declared was for this one, and does not count for the next.
+        self.update(|application| {
+            for done in application.migrations.iter_mut().filter(|done| !done.contains('@')) {
+                *done = entry(self.spec, done);
+            }
+        })?;
+
         if need(&self.application(), &self.progress.goal) == Need::Run {
             // A rule that fails must do so before the step that cannot be undone.
             self.apply_file_rules(Missing::Fails)?;
@@ -125,10 +150,10 @@ impl Deployment<'_, '_> {
     fn migrate(&mut self) -> Result<(), ReleaseError> {
         let Deployment { spec, offer, .. } = *self;
         let link = spec.link.display();
-        let key = spec.migration_key(offer);
+        let key = entry(spec, &spec.migration_key(offer));
         self.update(|application| {
             application.newest = application.newest.max(offer.pushed);
-            application.migrations.retain(|done| *done != key);
+            application.migrations.retain(|done| !is_same_migration(done, &key));
         })?;
 
         let remnant = Remnant::Other(format!("the migration of {link}"));

@@ -1,6 +1,7 @@
 //! The three steps of one promise in a real run. Each can be repeated after a crash, and only the last one changes what the host serves.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::deployment::{Deployment, Progress, lock};
 use super::goal::Goal;
@@ -27,7 +28,14 @@ pub(super) fn begin(run: &mut Run<'_>, goal: Goal) -> Result<Progress, ReleaseEr
     let account = Account::of(&goal.spec)?;
     run.effects.place_with_parents(&goal.spec.link)?;
     let releases = open_releases(&goal.spec.link)?;
-    let lock = lock(&releases, goal.spec.timeout)?;
+    let lock = lock(&releases, Duration::ZERO).or_else(|_| {
+        for activity in Activity::all(&run.query.paths.state()) {
+            run.effects.report.say(Level::Silent, activity.notice());
+        }
+        // The other agent must be able to ask the master whether its release is still wanted.
+        run.hang_up();
+        lock(&releases, goal.spec.timeout)
+    })?;
     // The choice of a build was made without the lock.
     if Present::at(run, &goal.spec)? != goal.present {
         return Err(ReleaseError::Offer("another cfagent has switched it meanwhile"));

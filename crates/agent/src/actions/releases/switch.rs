@@ -66,16 +66,21 @@ impl Deployment<'_, '_> {
         }
 
         // After an error, a rejection of this build would go unnoticed. That is no reason to keep the services from loading it.
-        let now = clock::seconds();
+        let now = clock::milliseconds();
         let _ = self.update(|application| {
             for (id, release) in &mut application.releases {
                 if *id == spec.id {
                     release.is_unproved = true;
-                    release.switched = now;
+                    if release.switched == 0 && release.settings.is_some() {
+                        release.served_from = now;
+                    }
+                    release.switched = now / 1000;
                 } else if present.id(spec).as_ref() == Some(id) {
                     release.is_unproved = false;
+                    release.served_until = now;
                 }
             }
+            application.note_current(&spec.id, now);
         });
         Ok(())
     }

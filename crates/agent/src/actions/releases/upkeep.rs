@@ -69,7 +69,7 @@ fn look_after(run: &mut Run<'_>, link: &Path, current: &Current) -> io::Result<(
         run.effects.report.say(Level::Silent, format_args!("Warning: {line}"));
     }
     let is_on_trial = run.effects.state.trial.is_on_trial();
-    let now = clock::seconds();
+    let now = clock::milliseconds();
     Application::update(&state, link, |application| {
         application.drift.clone_from(&line);
         application.skipped.clone_from(&current.skipped);
@@ -78,9 +78,10 @@ fn look_after(run: &mut Run<'_>, link: &Path, current: &Current) -> io::Result<(
             release.is_unproved &= is_on_trial;
             // A revert has brought the link back.
             if release.switched == 0 || Some(release.switched) < latest {
-                release.switched = now;
+                release.switched = now / 1000;
             }
         }
+        application.note_current(&current.id, now);
     })?;
 
     // A rollback removes nothing, so that it is quick, and so that the withdrawn release can come again without a build.
