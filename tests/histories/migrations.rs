@@ -221,3 +221,77 @@ fn lost_host_blocks_its_database() {
         assert_eq!(case.loaded(1), "v2");
     });
 }
+
+#[test]
+fn failed_successor_excuses_no_migration() {
+    with_site(|case| {
+        case.rules(&format!("{BUILT} migrate=\"test ! -e /srv/broken\" database=main"));
+        case.release("v1", &[], "");
+        case.push(&[]);
+        case.on(0, "touch /srv/broken");
+        for version in ["v2", "v3"] {
+            case.release(version, &[], "");
+            case.fails(&["--batch", "1"], "the migration failed");
+        }
+
+        case.on(0, "rm /srv/broken");
+        case.release("v2", &[], "");
+        assert!(case.cfrun(&["--batch", "1"]).text.contains("not migrated"));
+        assert_eq!(HOSTS.map(|host| case.state(host)), ["behind"; 2]);
+    });
+}
+
+#[test]
+fn declared_database_keeps_the_earlier_order() {
+    with_site(|case| {
+        case.rules(&format!("{BUILT} {MIGRATE}"));
+        for version in ["v1", "v2"] {
+            case.release(version, &[], "");
+            case.push(&[]);
+        }
+        join(case);
+        case.rules(&format!("{BUILT} {MIGRATE} database=main"));
+        case.push(&[]);
+        case.steps(1);
+
+        case.release("v1", &[], "");
+        case.push(&[]);
+        assert!(!has_migrated(case, 1));
+    });
+}
+
+#[test]
+fn each_attempt_to_change_the_database_has_the_order() {
+    with_site(|case| {
+        case.rules(
+            "releases: web1:: /opt/crm database=$(database)\n web2:: /opt/crm database=$(database) migrate=\"test ! -e /srv/broken\"",
+        );
+        case.site.write("values/web1.toml", "database = 'east'");
+        case.site.write("values/web2.toml", "database = 'east'");
+        case.release("v1", &[], "");
+        case.push(&[]);
+
+        case.site.write("values/web1.toml", "database = 'west'");
+        case.site.write("values/web2.toml", "database = 'west'");
+        case.on(1, "touch /srv/broken");
+        for _ in 0..2 {
+            case.fails(&["--allow-stopped", &case.site.address(0)], "before its migration");
+            case.fails(&["--allow-stopped"], "so it is a rollout");
+        }
+    });
+}
+
+#[test]
+fn migrate_stops_at_the_first_failure() {
+    with_site(|case| {
+        case.rules(&format!("{BUILT} migrate=\"test ! -e /srv/broken\" {MIGRATE}"));
+        case.release("v1", &[], "");
+        case.push(&[]);
+        case.steps(1);
+
+        case.on(0, "touch /srv/broken");
+        let [first, second] = HOSTS.map(|host| case.site.address(host));
+        case.fails(&["--migrate", "/opt/crm", &first, &second], "were not called");
+        assert!(!has_migrated(case, 1));
+    });
+}

@@ -38,6 +38,11 @@ impl DatabaseId {
         !self.name.is_empty() && !self.is_own()
     }
 
+    /// Whether a host keeps its database if its rule changes from one to the other. Adding or removing `database=` is no move.
+    pub fn continues(&self, former: &DatabaseId) -> bool {
+        self.link == former.link && (self.name == former.name || self.name.is_empty() || former.name.is_empty())
+    }
+
     /// Whether two hosts with these may use the same database.
     pub fn may_be(&self, other: &DatabaseId) -> bool {
         let is_undeclared = self.name.is_empty() || other.name.is_empty();
@@ -53,6 +58,8 @@ struct Visit {
     /// In nanoseconds since the epoch; 0 if the hosts had the release before it was recorded.
     at: i64,
     hosts: BTreeSet<String>,
+    /// A host has completed its migration, or had the release before it was recorded.
+    is_migrated: bool,
 }
 
 /// The releases of one [`DatabaseId`].
@@ -88,6 +95,7 @@ impl Database {
                     key: key.into(),
                     at: 0,
                     hosts: [host.into()].into(),
+                    is_migrated: true,
                 };
                 self.visits.insert(0, visit);
             }
@@ -130,6 +138,7 @@ impl Database {
                 key: key.into(),
                 at: now,
                 hosts,
+                is_migrated: false,
             });
         }
         self.visits.drain(..self.visits.len().saturating_sub(MAX_VISITS));
@@ -137,9 +146,30 @@ impl Database {
             .retain(|key| self.visits.iter().any(|visit| visit.key == *key));
     }
 
+    pub fn note_migrated(&mut self, key: &str) {
+        if let Some(first) = self.first_visit(key) {
+            self.visits[first].is_migrated = true;
+        }
+    }
+
+    /// The releases that these hosts have had, and those that came before they joined.
+    fn part_of(&self, hosts: &BTreeSet<String>) -> Database {
+        let has_host = |visit: &Visit| !visit.hosts.is_disjoint(hosts);
+        let joined = self.visits.iter().position(has_host).unwrap_or(self.visits.len());
+        let mut part = Database::default();
+        for (at, visit) in self.visits.iter().enumerate() {
+            if (at < joined || has_host(visit)) && part.first_visit(&visit.key).is_none() {
+                part.visits.push(visit.clone());
+            }
+        }
+        part
+    }
+
     fn standing(&self, key: &str) -> Option<Standing> {
+        let from_first = &self.visits[self.first_visit(key)?..];
         Some(Standing {
-            since: self.visits[self.first_visit(key)?].at,
+            since: from_first[0].at,
+            is_migrated: from_first.iter().any(|visit| visit.is_migrated),
             has_successor: self.visits.last()?.key != key,
             has_returned: self.returned.contains(key),
         })
@@ -169,13 +199,11 @@ impl Databases {
         self.0.get(&id.link)?.get(&id.name)?.standing(key)
     }
 
-    /// Whether a host brings a release from another declared database to one that has not been given it.
-    pub fn is_brought(&self, id: &DatabaseId, key: &str, host: &str) -> bool {
-        let has_it =
-            |(name, database): (&String, &Database)| !name.is_empty() && database.visit_of(key, host).is_some();
-        !id.name.is_empty()
-            && self.standing(id, key).is_none()
-            && self.0.get(&id.link).is_some_and(|all| all.iter().any(has_it))
+    /// These hosts have named their database for the first time. Unless it is known already, it takes over their part of the order.
+    pub fn declare(&mut self, id: &DatabaseId, hosts: &BTreeSet<String>) {
+        let of_link = self.0.entry(id.link.clone()).or_default();
+        let part = of_link.get("").map(|undeclared| undeclared.part_of(hosts));
+        of_link.entry(id.name.clone()).or_insert(part.unwrap_or_default());
     }
 }
 

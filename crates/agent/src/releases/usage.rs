@@ -36,14 +36,21 @@ pub fn is_in_use(link: &Path, application: &Application, id: &str) -> bool {
         let proc = PathBuf::from(format!("/proc/{}", process.pid));
         let arguments = fs::read(proc.join("cmdline")).unwrap_or_default();
         let is_named = names(&arguments, &named) || (names(&arguments, link) && was_current_at_start(&process));
-        has_file_in(&proc, &real) || (is_named && [&real, link].iter().any(|path| sees_at(&proc, path, &real)))
+        // A container may have the same paths for other directories, or have the release mounted at the path of the link.
+        let is_release = |path: &Path| seen_by(&proc, path).map(|seen| Some(seen) == identity(&real));
+        (has_file_in(&proc, &real) && is_release(&real) != Some(false))
+            || (is_named && [&real, link].into_iter().any(|path| is_release(path) == Some(true)))
     })
 }
 
-/// Whether `path` is the directory `dir` for a process. In a container, it may be another one.
-fn sees_at(proc: &Path, path: &Path, dir: &Path) -> bool {
-    let identity = |path: &Path| fs::symlink_metadata(path).map(|stat| (stat.dev(), stat.ino())).ok();
-    identity(&proc.join("root").join(path.strip_prefix("/").unwrap_or(path))) == identity(dir)
+/// The device and the inode.
+fn identity(path: &Path) -> Option<(u64, u64)> {
+    fs::symlink_metadata(path).map(|stat| (stat.dev(), stat.ino())).ok()
+}
+
+/// The identity of what a process finds at an absolute path.
+fn seen_by(proc: &Path, path: &Path) -> Option<(u64, u64)> {
+    identity(&proc.join("root").join(path.strip_prefix("/").ok()?))
 }
 
 fn has_file_in(proc: &Path, dir: &Path) -> bool {

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use bstr::{BString, ByteSlice};
 
 use crate::databases::DatabaseId;
 use crate::downloads;
-use crate::history::{TreeState, class_of, place_of};
+use crate::history::{Snapshot, TreeState, class_of, place_of};
 use crate::registry::access::Site;
 use crate::staging::Staging;
 use dsau_base::text::normalized_host_name;
@@ -51,14 +52,21 @@ pub(super) struct Applications<'a> {
     groups: BTreeSet<String>,
     /// The keys of its downloads, by their paths in the site.
     downloads: BTreeMap<BString, String>,
-    /// The directory that has its files, and the managed hosts. Without these, a `database=` that differs among hosts counts as not set.
-    source: Option<(&'a Path, &'a [&'a str])>,
-    /// That directory, once it was needed.
-    site: OnceCell<Option<dsau_site_check::Site>>,
+    tree: TreeState,
+    /// The directory that has its files. `None` for a stored revision.
+    dir: Option<&'a Path>,
+    managed: &'a [&'a str],
+    /// Its policy and values, once they were needed; for a stored revision, with the copy from which they are read.
+    site: OnceCell<Option<(dsau_site_check::Site, Option<Snapshot>)>>,
 }
 
 impl<'a> Applications<'a> {
-    pub fn of(staging: &'a Staging<'a>, tree: &TreeState, source: Option<(&'a Path, &'a [&'a str])>) -> Option<Self> {
+    pub fn of(
+        staging: &'a Staging<'a>,
+        tree: &TreeState,
+        dir: Option<&'a Path>,
+        managed: &'a [&'a str],
+    ) -> Option<Self> {
         let outline = staging.outline(tree);
         if !outline.has_section(Section::Releases) {
             return None;
@@ -73,7 +81,9 @@ impl<'a> Applications<'a> {
             groups: outline.groups(),
             outline,
             downloads,
-            source,
+            tree: tree.clone(),
+            dir,
+            managed,
             site: OnceCell::new(),
         })
     }
@@ -120,6 +130,21 @@ impl<'a> Applications<'a> {
         applications
     }
 
+    fn read_site(&self) -> io::Result<(dsau_site_check::Site, Option<Snapshot>)> {
+        let read =
+            |dir: &Path| dsau_site_check::Site::read(dir, self.managed.iter().map(ToString::to_string).collect());
+        if let Some(dir) = self.dir {
+            return Ok((read(dir)?, None));
+        }
+
+        let master = self.staging.master();
+        let mut tree = self.tree.clone();
+        tree.objects.retain(|key, _| !key.starts_with("master_files/"));
+        let mut snapshot = Snapshot::empty(master.records())?;
+        snapshot.update(tree, Some(&master.contents()))?;
+        Ok((read(snapshot.dir())?, Some(snapshot)))
+    }
+
     fn database_name(&self, rule: &Rule, host: &str) -> Option<String> {
         let name = self.outline.expand(rule.attrs.get("database")?.value.as_bstr());
         if is_valid_database(&name) {
@@ -127,9 +152,8 @@ impl<'a> Applications<'a> {
         }
 
         // It uses a value or a variable of the host.
-        let (dir, managed) = self.source?;
-        let read = || dsau_site_check::Site::read(dir, managed.iter().map(ToString::to_string).collect()).ok();
-        let databases = self.site.get_or_init(read).as_ref()?.databases(host);
+        let (site, _) = self.site.get_or_init(|| self.read_site().ok()).as_ref()?;
+        let databases = site.databases(host);
         let is_of_rule =
             |pos: &Pos| pos.line == rule.pos.line && short_policy_name(&pos.file) == short_policy_name(&rule.pos.file);
         databases

@@ -89,7 +89,11 @@ impl LostHosts<'_> {
                 // After an error, the next migration asks the host.
                 let _ = migrating.save(master);
             }
+            let has_failed = result.report.as_ref().is_none_or(|report| !report.failures.is_empty());
             observe(Progress::Ended(number, result));
+            if has_failed && number + 1 < self.run.hosts.len() {
+                return Err(RolloutError::FailedMigration(host.name.clone()));
+            }
         }
         Ok(())
     }

@@ -23,7 +23,6 @@ use dsau_policy::Membership;
 struct Host {
     /// As the records have it.
     name: String,
-    /// Without the releases that it has had for another database.
     before: Vec<Application>,
     after: Vec<Application>,
     /// Its new migrations that no host of their database has completed yet.
@@ -31,11 +30,20 @@ struct Host {
 }
 
 impl Host {
-    /// The releases or commands that it has not had before.
+    /// What it has had for the path and the database of a release.
+    fn predecessors<'a>(&'a self, new: &'a Application) -> impl Iterator<Item = &'a Application> {
+        self.before.iter().filter(|old| new.database.continues(&old.database))
+    }
+
+    fn has_had(&self, new: &Application) -> bool {
+        self.predecessors(new).any(|old| old.key == new.key)
+    }
+
+    /// The releases or commands that it has not had before with their databases.
     fn changed(&self) -> impl Iterator<Item = &Application> {
         self.after
             .iter()
-            .filter(|new| !self.before.iter().any(|old| old.is_like(new)))
+            .filter(|new| !self.predecessors(new).any(|old| old.is_like(new)))
     }
 
     /// Those of them whose databases it may share.
@@ -49,8 +57,7 @@ impl Host {
 
     /// The new releases that it does not migrate itself.
     fn followed(&self) -> impl Iterator<Item = &Application> {
-        self.arriving()
-            .filter(|new| !new.migrates() && self.before.iter().all(|old| old.key != new.key))
+        self.arriving().filter(|new| !new.migrates() && !self.has_had(new))
     }
 }
 
@@ -82,15 +89,14 @@ impl Migrations {
         managed: &[&str],
     ) -> io::Result<Migrations> {
         let mut migrations = Migrations::default();
-        let Some(pushed) = Applications::of(staging, frozen, Some((dir, managed))) else {
+        let Some(pushed) = Applications::of(staging, frozen, Some(dir), managed) else {
             return Ok(migrations);
         };
 
-        let earlier = Databases::read(staging.master())?;
         let mut revisions = HashMap::new();
         let mut host_of = |name: &str| {
             let revision = staging.targets().revision_of(name).number;
-            let read = || Applications::of(staging, &staging.master().tree_or_empty(revision), None);
+            let read = || Applications::of(staging, &staging.master().tree_or_empty(revision), None, managed);
             let present = revisions.entry(revision).or_insert_with(read).as_ref();
             let mut host = Host {
                 name: normalized_host_name(name).into_owned(),
@@ -98,12 +104,6 @@ impl Migrations {
                 after: pushed.of_host(name),
                 pending: Vec::new(),
             };
-            host.before.retain(|old| {
-                let is_brought = |new: &Application| {
-                    new.database.link == old.database.link && earlier.is_brought(&new.database, &old.key, &host.name)
-                };
-                !host.after.iter().any(is_brought)
-            });
             host.pending = host.new_migrations().cloned().collect();
             host
         };
@@ -133,7 +133,7 @@ impl Migrations {
             migrations.missing = unled.iter().find_map(|followed| missing_host(followed, &others));
         }
 
-        migrations.earlier = earlier;
+        migrations.earlier = Databases::read(staging.master())?;
         migrations.migrating = Migrating::read(staging.master())?;
         // A host that was removed from the site blocks nothing.
         let is_managed = |host: &str| managed.iter().any(|name| normalized_host_name(name) == host);
@@ -162,19 +162,35 @@ impl Migrations {
     /// Records the releases that the databases get. To be called before any host can get them.
     pub fn record(&self, master: &Master) -> io::Result<()> {
         let mut databases = self.earlier.clone();
+        let migrating = || {
+            self.hosts.iter().flat_map(|host| {
+                host.after
+                    .iter()
+                    .filter(|new| new.migrates())
+                    .map(move |new| (host, new))
+            })
+        };
+
+        let mut declared = BTreeMap::<_, BTreeSet<String>>::new();
+        for (host, new) in migrating() {
+            if host.predecessors(new).any(|old| old.database != new.database) && !new.database.name.is_empty() {
+                declared.entry(&new.database).or_default().insert(host.name.clone());
+            }
+        }
+        for (id, hosts) in declared {
+            databases.declare(id, &hosts);
+        }
+
         let mut given = BTreeMap::<_, BTreeSet<String>>::new();
-        for host in &self.hosts {
-            for new in host.after.iter().filter(|new| new.migrates()) {
-                let present = Vec::from_iter(host.before.iter().filter(|old| old.database.link == new.database.link));
-                for old in &present {
-                    databases.get_mut(&new.database).note_present(&old.key, &host.name);
-                }
-                if present.iter().all(|old| old.key != new.key) {
-                    given
-                        .entry((&new.database, &new.key))
-                        .or_default()
-                        .insert(host.name.clone());
-                }
+        for (host, new) in migrating() {
+            for old in host.predecessors(new) {
+                databases.get_mut(&new.database).note_present(&old.key, &host.name);
+            }
+            if !host.has_had(new) {
+                given
+                    .entry((&new.database, &new.key))
+                    .or_default()
+                    .insert(host.name.clone());
             }
         }
 
@@ -297,6 +313,13 @@ impl Migrations {
         if report.is_none_or(|report| report.left_out > 0 || report.changes.iter().any(is_migrated)) {
             self.begun.extend(host.after.iter().map(|new| new.database.clone()));
         }
+        let has_failed = |note: &PromiseNote| note.promise.starts_with("releases ");
+        if report
+            .is_some_and(|report| report.changes.iter().any(is_migrated) && !report.failures.iter().any(has_failed))
+        {
+            // After an error, a host that skips this migration is merely listed as not migrated.
+            let _ = note_migrated(master, host);
+        }
         self.note_end(master, number, result);
 
         let Some(report) = report.filter(|report| report.pause.is_none()) else {
@@ -352,13 +375,23 @@ impl Migrations {
     }
 }
 
+fn note_migrated(master: &Master, host: &Host) -> io::Result<()> {
+    let before = Databases::read(master)?;
+    let mut databases = before.clone();
+    for new in host.new_migrations() {
+        databases.get_mut(&new.database).note_migrated(&new.key);
+    }
+    if databases == before {
+        Ok(())
+    } else {
+        databases.save(master)
+    }
+}
+
 /// The path of a followed release and one of the `others` that would migrate it, unless one of them has done so in an earlier push.
 fn missing_host(followed: &Application, others: &[Host]) -> Option<(String, String)> {
     let leads = |host: &&Host| host.after.iter().any(|migration| precedes(migration, followed));
     let first = others.iter().find(leads)?;
-    let is_done = others
-        .iter()
-        .filter(leads)
-        .any(|host| host.before.iter().any(|old| old.key == followed.key));
+    let is_done = others.iter().filter(leads).any(|host| host.has_had(followed));
     (!is_done).then(|| (followed.database.link.clone(), first.name.clone()))
 }

@@ -129,6 +129,8 @@ pub enum RolloutError {
     LostInMigration { host: String, link: String },
     #[error("{host} is still running the migration of {link}")]
     StillMigrating { host: String, link: String },
+    #[error("{0} has failed, so the hosts after it were not called")]
+    FailedMigration(String),
     #[error(transparent)]
     Staging(#[from] StagingError),
 }

@@ -32,6 +32,8 @@ pub struct Standing {
     pub since: i64,
     /// Another release has come after it.
     pub has_successor: bool,
+    /// A push has seen its migration complete, or that of a later release.
+    pub is_migrated: bool,
     /// Its last push has brought it to a host that had a later release.
     pub has_returned: bool,
 }

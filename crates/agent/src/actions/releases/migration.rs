@@ -25,7 +25,7 @@ pub(super) enum Need {
     NotAgain,
     /// The database may be newer than the release.
     Skip,
-    /// The database is declared as shared, and has been given a later release.
+    /// The database is declared as shared, has been given a later release, and lacks no migration up to this one.
     Excused,
     Run,
 }
@@ -69,12 +69,14 @@ fn is_same_migration(one: &str, other: &str) -> bool {
     }
 }
 
-/// Whether the database may be newer than the release whose migration has this key.
+/// Whether the database may be newer than the release whose migration has this key. For a shared database, only the master's order counts.
+/// For the host's own, what the host has migrated counts. An undeclared one may be either, so any sign of a later release is enough.
 fn obstacle(application: &Application, goal: &Goal, key: &str) -> Option<Need> {
     let standing = goal.label.standing.unwrap_or_default();
     let is_way_back = goal.offer.pushed < application.newest;
     let may_be_newer = match (&goal.spec.database, goal.label.standing) {
-        (Database::Shared(_), Some(_)) => return standing.has_successor.then_some(Need::Excused),
+        (Database::Shared(_), Some(_)) if standing.has_successor && standing.is_migrated => return Some(Need::Excused),
+        (Database::Shared(_), Some(_)) => standing.has_successor,
         (Database::Own, _) => is_way_back || (standing.has_returned && standing.since < application.newest),
         _ => {
             // A push that has nothing to do with the release does not end a skip.
@@ -118,11 +120,25 @@ impl Deployment<'_, '_> {
 
         match need(&self.application(), &self.progress.goal) {
             Need::Run => self.migrate(),
+            Need::Nothing if self.follows_own_migration() => {
+                Ok(leftovers::forget_remnant(&self.state, &self.remnant())?)
+            }
             need => {
                 self.skip(need);
                 Ok(())
             }
         }
+    }
+
+    /// Whether the link is about to go to the release whose migration was the last to begin, as when an interrupted push is repeated.
+    fn follows_own_migration(&self) -> bool {
+        !self.spec.migrate.is_empty()
+            && self.progress.goal.present != Present::Wanted
+            && self.offer.pushed >= self.application().newest
+    }
+
+    fn remnant(&self) -> Remnant {
+        Remnant::Other(format!("the migration of {}", self.spec.link.display()))
     }
 
     fn skip(&mut self, need: Need) {
@@ -156,7 +172,7 @@ impl Deployment<'_, '_> {
             application.migrations.retain(|done| !is_same_migration(done, &key));
         })?;
 
-        let remnant = Remnant::Other(format!("the migration of {link}"));
+        let remnant = self.remnant();
         let effects = &mut self.run.effects;
         effects
             .report
