@@ -267,8 +267,19 @@ impl Case<'_> {
         let is_rejected = self.after().loaded.get(event.object.as_str()) != Some(&event.files);
 
         let run = self.events()[..at].iter().rev().take_while(|earlier| !earlier.is_run());
-        let mut readers = run.filter(|earlier| reader_of(earlier).is_some());
-        let follows_another = readers.next().is_some_and(|earlier| earlier.object != event.object);
+        // A service whose build has failed spends its turn on the revert of its other files, and loads nothing.
+        let has_failed_build = |earlier: &Event| {
+            let link = format!("/opt/{}/version", earlier.object);
+            earlier.action == "compile"
+                && earlier.object != event.object
+                && self.after().disk.get(&link) != earlier.files.get("version")
+        };
+        let mut readers = run.clone().filter(|earlier| reader_of(earlier).is_some());
+        let follows_another = readers
+            .clone()
+            .next()
+            .is_some_and(|earlier| earlier.object != event.object)
+            || run.clone().any(has_failed_build);
         let has_tried = readers.any(|earlier| earlier.is_load() && earlier.object == event.object);
         event.is_load() && is_rejected && follows_another && has_tried
     }

@@ -67,6 +67,8 @@ const KNOWN: &[&str] = &[
     "slow-build:web1 push:release",
     "push:both-releases join:web2 failed-build:web2 rollback",
     "push:release push:release absence:web2 rollback rollback",
+    "kill-in-load:web1 push:bad-key rollout:bad-release-file",
+    "push:bad-other-release rollout:bad-release-and-setting",
 ];
 
 /// One step of each kind that leaves a different state behind.

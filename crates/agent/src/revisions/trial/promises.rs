@@ -186,6 +186,13 @@ impl Trial {
         }
     }
 
+    /// While `is_limited`, the journal records only further changes of the paths that it has.
+    pub fn limit_to_known_paths(&self, is_limited: bool) {
+        if let Some(open) = &self.open {
+            open.journal.set_only_known(is_limited || !open.is_recording);
+        }
+    }
+
     /// To be called before something runs that no revert takes back. If the run is killed there, its record must say so.
     pub fn begin_irreversible(&mut self) {
         if let Some(open) = self.open.as_mut().filter(|open| open.is_unwritten()) {

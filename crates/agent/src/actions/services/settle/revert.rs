@@ -285,12 +285,16 @@ impl Promise<'_, '_> {
         // The journal stays until the service has loaded the files, but must not record its own revert.
         let undo = self.run.effects.undo();
         undo.detach(&self.watch.journal);
+        // The changes of a killed run may be those of an earlier revision. A withdrawal of this one must not bring them back.
+        let is_resumed = self.watch.inherited == Inherited::Journal;
+        self.run.effects.state.trial.limit_to_known_paths(is_resumed);
         let mut is_complete = false;
         let outcome = plan.execute(self.run.query.paths, &undo, &mut |_, stage| {
             is_complete = self.report_files(stage, level);
             self.pass_on(&spared);
             Ok(())
         });
+        self.run.effects.state.trial.limit_to_known_paths(false);
         undo.attach(&self.watch.journal);
 
         self.run.reread_rewrites();
