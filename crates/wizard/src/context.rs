@@ -51,6 +51,8 @@ pub struct Options {
     pub packages: Vec<Package>,
     /// Leave out the first run of cfagent.
     pub no_run: bool,
+    /// A new cf.main is short.
+    pub is_quick: bool,
     /// The route of all these clients. Without one, a client keeps its route, and a new one gets the one that works.
     pub route: Option<Route>,
     /// The address at which clients on the route direct reach the master. Without one, the wizard looks for it.

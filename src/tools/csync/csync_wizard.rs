@@ -152,6 +152,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         install,
         packages: packages.collect::<Result<_, _>>()?,
         no_run: options.no_run,
+        is_quick: options.quick,
         route: options
             .route
             .as_deref()

@@ -22,11 +22,11 @@ impl Wizard<'_> {
     /// Lists the examples of cf.main.
     pub fn examples(&mut self) -> Result<Exit, WizardError> {
         require_owner(self.env())?;
-        let text = examples::main_policy(self.paths)?;
+        let listed = examples::list(self.paths)?;
         // Each row has a name, a description, and whether it is on.
-        let mut all: Vec<_> = examples::parse(&text)
+        let mut all: Vec<_> = listed
             .iter()
-            .map(|found| (found.name, found.about, found.is_on))
+            .map(|(name, about, is_on)| (name.as_str(), about.as_str(), *is_on))
             .collect();
         all.push((staging::NAME, staging::ABOUT, staging::is_wanted(self.paths)));
         all.push((secrets::NAME, secrets::ABOUT, secrets::is_enabled(self.paths)));
@@ -78,7 +78,7 @@ impl Wizard<'_> {
         }
 
         if !examples.is_empty() {
-            examples::edit_examples(self.paths, self.dialog, &examples, on)?;
+            examples::edit_examples(self.paths, self.dialog, &examples, on, self.options.is_quick)?;
             let has_policy = self.paths.master().join("inputs/cfagent.conf").exists();
             // Other lines of the policy may override the example that was just edited, so check that the edit has had its effect.
             if switches_strict && has_policy && strict::is_enabled(self.paths) != on {

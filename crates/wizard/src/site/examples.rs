@@ -17,6 +17,16 @@ const HEAD: &[u8] = b"## Example ";
 /// The example that distributes a whole tree of files, without a rule for each.
 const FILES: &str = "files";
 
+/// The examples that a short cf.main has from the start.
+const OF_SHORT_POLICY: [&str; 3] = ["strict", FILES, "schedule"];
+const SHORT_POLICY_HEAD: &str = "\
+## cf.main - what is done on the managed machines: cfagent.conf(5).
+##
+## 'csync_wizard --examples' lists ready-made rules, and 'csync_wizard --enable NAME' adds one here. An example ends at the next
+## empty line. Keep policyhost equal to the one in update.conf.
+
+";
+
 /// An example in a text.
 pub(crate) struct Example<'t> {
     pub name: &'t str,
@@ -97,33 +107,75 @@ fn all_off(mut text: Vec<u8>) -> Vec<u8> {
     text
 }
 
-/// Appends an example from the template to a cf.main that is older than the example, and switches it on.
-fn append_example(paths: &Paths, text: &[u8], name: &str) -> Result<Vec<u8>, WizardError> {
-    let template = template(paths)?;
-    let example = parse(&template)
+/// An example of the template, with an empty line before it.
+fn block(template: &[u8], name: &str) -> Result<Vec<u8>, WizardError> {
+    let example = parse(template)
         .into_iter()
         .find(|example| example.name == name)
         .ok_or_else(|| WizardError::NoExample(name.to_string()))?;
     let head = format!("\n## Example {name}: {}\n", example.about);
+    Ok([head.as_bytes(), &template[example.start..example.end]].concat())
+}
+
+/// Appends an example from the template to a cf.main that lacks it, and switches it on.
+fn append_example(paths: &Paths, text: &[u8], name: &str) -> Result<Vec<u8>, WizardError> {
     // The empty line keeps rules that are appended later out of the example.
-    let added = [text, head.as_bytes(), &template[example.start..example.end], b"\n"].concat();
+    let added = [text, &block(&template(paths)?, name)?, b"\n"].concat();
     Ok(switch(&added, name, true).unwrap_or(added))
 }
 
-/// Switches examples in the master's cf.main, creates the files that they import, and says what is left for the administrator to do.
+/// The cf.main of `--quick`: the settings of the template, and only the examples that `--quick` enables.
+fn short_policy(template: &[u8]) -> Result<Vec<u8>, WizardError> {
+    let mut text = Vec::from(SHORT_POLICY_HEAD);
+    for line in template
+        .lines_with_terminator()
+        .take_while(|line| !line.starts_with(HEAD))
+    {
+        if !matches!(line.trim(), [] | [b'#', ..]) {
+            text.extend_from_slice(line);
+        }
+    }
+    for name in OF_SHORT_POLICY {
+        text.extend(block(template, name)?);
+    }
+    text.extend_from_slice(b"\n## Your own rules.\n");
+    Ok(text)
+}
+
+/// The name and description of each example of cf.main and of the template, and whether it is on.
+pub(crate) fn list(paths: &Paths) -> Result<Vec<(String, String, bool)>, WizardError> {
+    let text = main_policy(paths)?;
+    let template = template(paths).unwrap_or_default();
+    let mut all = parse(&text);
+    for example in parse(&template) {
+        if all.iter().all(|known| known.name != example.name) {
+            all.push(example);
+        }
+    }
+    let row = |example: Example<'_>| (example.name.into(), example.about.into(), example.is_on);
+    Ok(all.into_iter().map(row).collect())
+}
+
+/// Switches examples in the master's cf.main, creates the files that they import, and says what is left for the administrator to do. With
+/// `starts_short`, a new cf.main has only the examples that are switched on.
 pub(crate) fn edit_examples(
     paths: &Paths,
     dialog: &mut dyn Dialog,
     names: &[String],
     on: bool,
+    starts_short: bool,
 ) -> Result<(), WizardError> {
     let file = paths.master().join("inputs/cf.main");
     let mut text = main_policy(paths)?;
+    if starts_short && !file.exists() {
+        text = short_policy(&text)?;
+    }
     for name in names {
         text = match switch(&text, name, on) {
             Some(text) => text,
             None if on => append_example(paths, &text, name)?,
-            None => return Err(WizardError::NoExample(name.clone())),
+            // An example that only the template has is off already.
+            None => block(&template(paths)?, name).map(|_| text)?,
         };
     }
 
@@ -228,7 +280,8 @@ pub(crate) fn remove_prepared(paths: &Paths) -> Result<(), WizardError> {
     let file = paths.master().join("inputs/cf.main");
     let Ok(template) = template(paths) else { return Ok(()) };
     // A file that the administrator has edited stays.
-    if fs::read(&file).is_ok_and(|text| all_off(text) != all_off(template.clone())) {
+    let unedited = [short_policy(&template).unwrap_or_default(), template.clone()].map(all_off);
+    if fs::read(&file).is_ok_and(|text| !unedited.contains(&all_off(text))) {
         return Ok(());
     }
     for (path, text) in imports(paths, &template) {
@@ -240,7 +293,7 @@ pub(crate) fn remove_prepared(paths: &Paths) -> Result<(), WizardError> {
 }
 
 /// The text of the master's cf.main, or of its template if there is none yet.
-pub(crate) fn main_policy(paths: &Paths) -> Result<Vec<u8>, WizardError> {
+fn main_policy(paths: &Paths) -> Result<Vec<u8>, WizardError> {
     let file = paths.master().join("inputs/cf.main");
     match fs::read(&file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => template(paths),
@@ -276,6 +329,18 @@ mod tests {
         let template = include_bytes!("../../../../share/templates/cfengine/cf.main.template");
         let text = [&template[..], b"import: any:: cf.site\n"].concat();
         assert!(parse(&text).iter().all(|example| !example.is_on));
+    }
+
+    #[test]
+    fn short_policy_fits_a_screen_and_ends_outside_of_an_example() {
+        let template = include_bytes!("../../../../share/templates/cfengine/cf.main.template");
+        let short = short_policy(template).unwrap();
+        assert!(short.lines().count() <= 60, "{}", short.as_bstr());
+        assert!(short.contains_str("policyhost   = ("));
+
+        let text = [&short[..], b"import: any:: cf.site\n"].concat();
+        let examples = Vec::from_iter(parse(&text).iter().map(|example| (example.name, example.is_on)));
+        assert_eq!(examples, OF_SHORT_POLICY.map(|name| (name, false)));
     }
 
     #[test]
