@@ -42,6 +42,19 @@ pub struct Redaction {
     of_files: OnceCell<Box<Redaction>>,
 }
 
+/// Whether a part of a file with a secret looks like ordinary words or a path.
+fn is_plain(part: &[u8]) -> bool {
+    part.iter()
+        .all(|byte| byte.is_ascii_lowercase() || b" _-/.,".contains(byte))
+}
+
+/// Whether the value of a setting in a file with a secret is one that messages use too. A secret value is masked even if it is one of them.
+fn is_common_setting(value: &str) -> bool {
+    const COMMON: &str = "127.0.0.1 automatic critical database development disabled external internal localhost on-failure optional \
+                          postgres postgresql production required standard www-data";
+    COMMON.split(' ').any(|word| word.eq_ignore_ascii_case(value)) || value.ends_with(".target")
+}
+
 /// The two keys of a path: as it is written, and with its links resolved.
 fn keys_of(path: &Path) -> [String; 2] {
     // The file may not exist yet, so the links are resolved in the longest part of the path that does.
@@ -98,18 +111,19 @@ impl Redaction {
             .flat_map(|text| text.lines())
             .map(str::trim);
         let separators = ['=', ' ', '\t', '"', '\'', ';', ',', ':', '@'];
-        let is_plain = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase() || "_-/.".contains(c));
         // `url = db://app:S3cretPw9@host` gives the whole line, `db://app:S3cretPw9@host`, and the word `S3cretPw9`.
         let parts = lines.flat_map(|line| {
             let setting = line.split_once(separators).map_or(line, |(_, rest)| rest);
             line.split(separators)
                 .skip(1)
-                .filter(move |word| !is_plain(word))
+                .filter(move |word| !is_plain(word.as_bytes()))
                 .chain([line, setting.trim_matches(separators)])
         });
 
         let mut redaction = Redaction::default();
-        redaction.add(parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE));
+        let parts = parts.filter(|part| part.len() >= MIN_LENGTH_IN_FILE && !is_common_setting(part));
+        // The pieces of a long comment would otherwise be found in any sentence.
+        redaction.add_with_pieces(parts, |piece| !is_plain(piece));
         redaction.add(
             VALUES
                 .lock()
@@ -137,6 +151,11 @@ impl Redaction {
     }
 
     fn add<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>) {
+        self.add_with_pieces(secrets, |_| true);
+    }
+
+    /// `is_masked` chooses among the pieces of a long line.
+    fn add_with_pieces<'s>(&mut self, secrets: impl IntoIterator<Item = &'s str>, is_masked: fn(&[u8]) -> bool) {
         for line in secrets.into_iter().flat_map(str::lines).map(str::trim) {
             if line.len() < MIN_LENGTH {
                 continue;
@@ -148,7 +167,8 @@ impl Redaction {
             self.lines.extend([line, escaped].map(BString::from));
             if line.len() > LONG {
                 let pieces = line.as_bytes().chunks_exact(MIN_LENGTH_IN_FILE).take(MAX_PIECES);
-                self.lines.extend(pieces.map(BString::from));
+                self.lines
+                    .extend(pieces.filter(|piece| is_masked(piece)).map(BString::from));
             }
         }
 

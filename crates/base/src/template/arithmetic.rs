@@ -36,6 +36,8 @@ pub(super) enum Operator {
     Multiply,
     /// The quotient is rounded down to a whole number.
     Divide,
+    /// It is never negative.
+    Remainder,
     Min,
     Max,
 }
@@ -73,10 +75,10 @@ impl Number {
         Ok(Number::Decimal((result * DECIMAL_SCALE).round() / DECIMAL_SCALE))
     }
 
-    pub fn floor(self) -> Result<Number, ArithmeticError> {
+    pub fn whole(self, round: fn(f64) -> f64) -> Result<Number, ArithmeticError> {
         match self {
             Number::Whole(_) => Ok(self),
-            Number::Decimal(decimal) => Number::rounded(decimal.floor()),
+            Number::Decimal(decimal) => Number::rounded(round(decimal)),
         }
     }
 
@@ -90,7 +92,7 @@ impl Number {
 
 impl Operator {
     pub fn apply(self, left: Number, right: Number) -> Result<Number, ArithmeticError> {
-        if self == Operator::Divide && right.as_f64() == 0.0 {
+        if matches!(self, Operator::Divide | Operator::Remainder) && right.as_f64() == 0.0 {
             return Err(ArithmeticError::DivisionByZero);
         }
         if let (Number::Whole(left), Number::Whole(right)) = (left, right) {
@@ -106,7 +108,8 @@ impl Operator {
             Operator::Add => Number::rounded(left + right),
             Operator::Subtract => Number::rounded(left - right),
             Operator::Multiply => Number::rounded(left * right),
-            Operator::Divide => Number::rounded(left / right)?.floor(),
+            Operator::Divide => Number::rounded(left / right)?.whole(f64::floor),
+            Operator::Remainder => Number::rounded(left.rem_euclid(right)),
             Operator::Min => Number::rounded(left.min(right)),
             Operator::Max => Number::rounded(left.max(right)),
         }
@@ -120,6 +123,7 @@ impl Operator {
             // Euclidean division rounds down only if the divisor is positive.
             Operator::Divide if right < 0 => left.checked_neg()?.checked_div_euclid(right.checked_neg()?),
             Operator::Divide => left.checked_div_euclid(right),
+            Operator::Remainder => left.checked_rem_euclid(right),
             Operator::Min => Some(left.min(right)),
             Operator::Max => Some(left.max(right)),
         }

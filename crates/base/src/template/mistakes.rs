@@ -80,7 +80,17 @@ const HELPERS: &[(&[&str], usize, usize, Form, &str)] = &[
         Form::Value,
         "{{NAME a b}}, with parentheses around an inner helper",
     ),
-    (&["floor"], 1, 1, Form::Value, "{{floor (mul x 0.75)}}"),
+    (&["mod"], 2, 2, Form::Value, "{{mod a b}}"),
+    (&["floor", "ceil", "round"], 1, 1, Form::Value, "{{NAME (mul x 0.75)}}"),
+    (
+        &["upper", "lower", "trim", "url_encode", "base64"],
+        1,
+        1,
+        Form::Value,
+        "{{NAME x}}, with parentheses around an inner helper",
+    ),
+    (&["replace"], 3, 3, Form::Value, "{{replace x \"old\" \"new\"}}"),
+    (&["contains"], 2, 2, Form::Value, "{{#if (contains list \"element\")}}"),
     (&["join"], 1, 2, Form::Value, "{{join list \", \"}}"),
     (&["indent"], 2, 2, Form::Value, "{{indent text 4}}"),
     (&["lookup"], 2, 2, Form::Value, "{{lookup table key}}"),
@@ -104,6 +114,7 @@ pub(super) fn in_call(call: &HelperTemplate, pos: &Pos) -> Option<Mistake> {
     let count = call.params.len();
     let Some(&(_, fewest, most, form, usage)) = HELPERS.iter().find(|(names, ..)| names.contains(&name)) else {
         let hint = handlebars_form(name)
+            .or_else(|| helper_for_filter(name))
             .map(String::from)
             .or_else(|| did_you_mean(name.as_bytes(), helper_names()))
             .unwrap_or("the helper comes first, as in (eq a b); cfvalues(5) lists them".into());
@@ -139,6 +150,17 @@ pub(super) fn in_loop_variable(name: &str, pos: &Pos) -> Option<Mistake> {
     let hint = "a loop has @key, @index, @first and @last, and @root.NAME is a name of the host";
     let is_known = ["key", "index", "first", "last", "root"].contains(&name);
     (!is_known).then(|| mistake("unknown-name", pos, format!("@{name} is never set"), hint.into()))
+}
+
+/// A hint for a filter of Jinja that has another name here.
+fn helper_for_filter(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "urlencode" => "write {{url_encode x}}",
+        "b64encode" => "write {{base64 x}}",
+        "length" | "count" => "write {{len x}}",
+        "to_json" | "tojson" => "write {{json x}}",
+        _ => return None,
+    })
 }
 
 /// A hint at what to write in handlebars instead of a Jinja statement. `None` if the keyword is not one of Jinja.

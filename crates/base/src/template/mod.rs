@@ -22,6 +22,7 @@ mod handlebars;
 mod mistakes;
 mod partials;
 mod scan;
+mod texts;
 mod typed;
 mod usage;
 mod values;
@@ -29,7 +30,8 @@ mod values;
 pub use examined::{Examined, MAX_TYPICAL_OUTPUT, is_typical};
 pub use golden::GoldenTemplate;
 pub use mistakes::{Mistake, is_helper, mistakes_in_text};
-pub use typed::{Data, UNKNOWN_TEXT, decimal};
+pub use texts::{NEWER_HELPERS, uses_newer_helper};
+pub use typed::{Data, UNKNOWN_TEXT, decimal, is_true};
 pub use usage::{Access, Comparison, Operand, Step, Usage};
 pub use values::{Values, parse_json};
 

@@ -18,6 +18,7 @@ use serde_json::{Map, Number, Value};
 
 use super::Cause;
 use super::arithmetic::{self, Operator};
+use super::texts;
 use crate::text::versions;
 
 /// The hidden helpers that `golden` inserts. A template cannot use these names itself, because they have blanks.
@@ -210,7 +211,7 @@ struct TypedHelper {
 /// Registers all helpers, and returns the budget that they share.
 pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     // The names in capitals are the hidden helpers. The numbers are indices of arguments.
-    let helpers: [(&str, Work); 27] = [
+    let helpers: [(&str, Work); 37] = [
         (TEXT, |call| call.text(call.required(0)?).map(Value::from)),
         (TRUTH, |call| {
             Ok(call.optional(0)?.is_some_and(|value| is_true(&unmarked(value))).into())
@@ -253,9 +254,23 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
         ("div", |call| compute(call, Operator::Divide)),
         ("min", |call| compute(call, Operator::Min)),
         ("max", |call| compute(call, Operator::Max)),
-        ("floor", |call| match call.number(0)? {
-            Some(number) => Ok(number.floor()?.to_json()),
-            None => Ok(UNKNOWN_TEXT.into()),
+        ("mod", |call| compute(call, Operator::Remainder)),
+        ("floor", |call| to_whole(call, f64::floor)),
+        ("ceil", |call| to_whole(call, f64::ceil)),
+        ("round", |call| to_whole(call, f64::round)),
+        ("upper", |call| convert(call, str::to_uppercase)),
+        ("lower", |call| convert(call, str::to_lowercase)),
+        ("trim", |call| convert(call, |text| text.trim().into())),
+        ("url_encode", |call| convert(call, texts::url_encoded)),
+        ("base64", |call| convert(call, texts::base64)),
+        ("replace", |call| {
+            let [text, old, new] = [0, 1, 2].map(|index| call.text(call.required(index)?));
+            Ok(texts::replaced(&text?, &old?, &new?)?.into())
+        }),
+        ("contains", |call| {
+            let wanted = call.text(call.required(1)?)?;
+            let is_wanted = |element: Value| call.text(element).is_ok_and(|text| text == wanted);
+            Ok(call.list()?.into_iter().any(is_wanted).into())
         }),
         ("version_eq", |call| compare_versions(call, Ordering::is_eq)),
         ("version_gt", |call| compare_versions(call, Ordering::is_gt)),
@@ -280,6 +295,20 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
     }
     engine.register_helper("lookup", Box::new(Lookup));
     budget
+}
+
+fn to_whole(call: &Call<'_, '_>, round: fn(f64) -> f64) -> Result<Value, Cause> {
+    match call.number(0)? {
+        Some(number) => Ok(number.whole(round)?.to_json()),
+        None => Ok(UNKNOWN_TEXT.into()),
+    }
+}
+
+fn convert(call: &Call<'_, '_>, change: fn(&str) -> String) -> Result<Value, Cause> {
+    let text = call.text(call.required(0)?)?;
+    let changed = change(&text);
+    check_size(changed.len())?;
+    Ok(changed.into())
 }
 
 /// The helper `lookup`. It replaces that of the library, whose error does not say what is missing.
@@ -489,7 +518,7 @@ fn without_hidden(mut value: Value) -> Value {
 }
 
 /// Whether a value counts as true. Besides what handlebars takes for false, the texts `false`, `off`, `no` and `0` are false.
-pub(super) fn is_true(value: &Value) -> bool {
+pub fn is_true(value: &Value) -> bool {
     let is_false_word = |text: &str| ["false", "off", "no", "0"].contains(&text.trim().to_ascii_lowercase().as_str());
     value.is_truthy(false) && !value.as_str().is_some_and(is_false_word)
 }
