@@ -72,22 +72,22 @@ pub fn push_line(output: &mut Vec<String>, line: &[u8]) {
 
 /// Runs a command line of the policy.
 pub fn shell(line: impl Into<BString>, timeout: Duration) -> Result<Vec<String>, Failed> {
-    limited(Argv::Shell(line.into()), timeout)
+    limited(Command::from_line(line.into().as_bstr(), true), timeout)
 }
 
 /// Runs a program, which is looked up in `PATH`.
 pub fn program(words: &[impl AsRef<[u8]>], timeout: Duration) -> Result<Vec<String>, Failed> {
     let words = words.iter().map(|word| word.as_ref().into());
-    limited(Argv::Direct(words.collect()), timeout)
+    limited(Command::new(Argv::Direct(words.collect())), timeout)
 }
 
-fn limited(argv: Argv, timeout: Duration) -> Result<Vec<String>, Failed> {
+fn limited(command: Command, timeout: Duration) -> Result<Vec<String>, Failed> {
     run(&Command {
         timeout: Some(timeout),
         search_path: true,
         umask: Some(0o022),
         chdir: Some("/".into()),
-        ..Command::new(argv)
+        ..command
     })
 }
 

@@ -41,9 +41,14 @@ impl Finding {
     pub fn is_advisory(&self) -> bool {
         match self.severity {
             Severity::Error => false,
-            Severity::Warning => ADVISORY.contains(&self.check),
+            Severity::Warning => ADVISORY.contains(&self.check) || self.is_habit(),
             Severity::Note => true,
         }
+    }
+
+    /// Whether it is one of the checks under "Habits" in cfcheck(7).
+    pub fn is_habit(&self) -> bool {
+        HABITS.contains(&self.check)
     }
 
     /// The suggestion of this finding, or else the general one of its check.
@@ -72,6 +77,20 @@ const ADVISORY: &[&str] = &[
     "change-in-release",
     "hidden-role-file",
     "members-too-late",
+];
+
+const HABITS: &[&str] = &[
+    "group-pattern",
+    "value-as-class",
+    "unknown-condition",
+    "lost-keys",
+    "back-reference",
+    "foreign-pattern",
+    "shell-syntax",
+    "private-directory",
+    "foreign-attribute",
+    "invalid-rule",
+    "unit-secret",
 ];
 
 /// The name of a check, which never changes, and the suggestion for findings that have none of their own.
@@ -193,6 +212,26 @@ pub static CHECKS: &[Check] = &[
     (
         "unused-role",
         "give it to hosts with 'classes: any:: ROLE = ( GROUP )' in inputs, or remove it",
+    ),
+    ("group-pattern", "list the hosts, or write a range such as web[1-9]"),
+    ("value-as-class", "give the rule when=NAME"),
+    (
+        "unknown-condition",
+        "give the value a default, or declare it in role.toml",
+    ),
+    ("lost-keys", "add the key to the table from which the value is derived"),
+    ("back-reference", "write the new text out"),
+    ("foreign-pattern", "cfagent.conf(5) describes the patterns"),
+    ("shell-syntax", "commands run in /bin/sh"),
+    ("private-directory", "add umask=022, or use a rule in directories:"),
+    (
+        "foreign-attribute",
+        "cfagent.conf(5) lists the attributes of each section",
+    ),
+    ("invalid-rule", "cfagent.conf(5) has the form of each rule"),
+    (
+        "unit-secret",
+        "put the secret into a template of its own, and name that file in EnvironmentFile= or LoadCredential=",
     ),
     ("empty-group", "list its hosts in cfrun.hosts"),
     ("unknown-check", "cfcheck(7) lists the names"),

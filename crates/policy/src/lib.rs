@@ -79,8 +79,8 @@ pub use keywords::section::Section;
 pub use keywords::signals::signal;
 pub use lint::golden_files::content::{Flaw, GIT_CRYPT, has_private_key, is_lfs_pointer};
 pub use lint::{
-    GoldenFile, LINTED_BYTES, NoSite, SiteNames, contradictions, golden_files, lint, lint_in_site, may_have_finding,
-    may_have_stray_text, stray_text, uncopied_golden_files, value_classes,
+    GoldenFile, LINTED_BYTES, NoSite, SiteNames, contradictions, golden_files, habits, lint, lint_in_site,
+    may_have_finding, may_have_stray_text, rejected_form, stray_text, uncopied_golden_files, value_classes,
 };
 pub use outline::{
     HostClasses, KnownHost, Membership, Memberships, Outline, PathRule, PolicyFiles, Statement, UnreadImport,
@@ -91,6 +91,7 @@ pub use program::sequence::{BEFORE_PACKAGES, SequenceEntry, Stage};
 pub use program::uses::variables_in;
 pub use site_rules::SiteRules;
 pub use substitution::unknown::{UnknownReference, may_be_in_environment, unknown_references};
+pub use syntax::condition::{Condition, WHEN};
 pub use syntax::print::print;
 pub use syntax::rule::{Attr, Attrs, Body, Rule};
 pub use syntax::source::{aside, wording};

@@ -18,6 +18,14 @@ pub struct SiteRules {
     pub has_roles: bool,
     /// A golden file that ends in `.cfdownload` stands for what the master fetches.
     pub has_downloads: bool,
+    /// A member of a group may have ranges, as `web[1-3]` has. Otherwise such a member names no host.
+    pub expands_ranges: bool,
+    /// A command needs no absolute path, and a colon in its arguments is text.
+    pub has_shell_commands: bool,
+    /// The check reports what other tools would read differently: cfcheck(7), "Habits".
+    pub reports_habits: bool,
+    /// While a host runs its last valid policy, it renders no template, because it has the values of that policy.
+    pub holds_templates: bool,
 
     // The hosts
     /// A host goes by the names that its master lists, and a host that a group names has its private files before it is added.
@@ -65,6 +73,10 @@ impl SiteRules {
         subgroups_win: true,
         has_roles: true,
         has_downloads: true,
+        expands_ranges: true,
+        has_shell_commands: true,
+        reports_habits: true,
+        holds_templates: true,
         names_from_master: true,
         owners_by_name: true,
         refuses_exposed_files: true,

@@ -101,6 +101,11 @@ impl Site {
         let audit = Audit::new(layers.collect(), &self.outline, classes.collect(), &self.known_names);
         let mut found: Vec<_> = survey.main().flat_map(|main| audit.policy(main)).collect();
         found.extend(audit.formulas());
+        found.extend(
+            survey
+                .main()
+                .flat_map(|main| audit.conditions(main, &tree.descriptions)),
+        );
 
         // Check the names and the syntax of each template.
         for (path, compiled) in &tree.templates {

@@ -84,6 +84,11 @@ impl Site {
                 all.add(host.release_findings(), names);
             }
             all.add(self.common_findings(purpose), &[]);
+            if !matches!(purpose, Purpose::Rollback) {
+                for (finding, hosts) in self.habits() {
+                    all.add([finding], hosts);
+                }
+            }
         }
 
         all.add(self.role_findings(), &[]);
@@ -95,6 +100,11 @@ impl Site {
         let mut all = Vec::from_iter(problems.0.into_values());
         all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
         let mut all = without_repeats(all);
+        if let Purpose::Push { former, .. } = purpose
+            && self.outline.site_rules().reports_habits
+        {
+            self.raise_new_habits(&mut all, former);
+        }
 
         let refuses_warnings =
             self.outline.site_rules().refuses_likely_mistakes && !matches!(purpose, Purpose::Rollback);
@@ -111,8 +121,8 @@ impl Site {
 
     /// Whether a warning is not raised to an error on a strict site.
     fn stays_warning(&self, finding: &Finding) -> bool {
-        // A site is often written before all its hosts exist.
-        if ["empty-group", UNUSED_ROLE].contains(&finding.check) {
+        // A site is often written before all its hosts exist. A released role may have habits.
+        if ["empty-group", UNUSED_ROLE].contains(&finding.check) || finding.is_habit() {
             return true;
         }
         // A strict site may be older than the advisory checks and those of `unusable`, and must still be accepted, so their findings

@@ -25,7 +25,7 @@ use crate::policy::{Loaded, PolicyKey, UNKNOWN};
 use crate::tree::ClassNames;
 use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
-use dsau_policy::data::{self, Layer, Member, Precedence, Rank, Subgroups, Values};
+use dsau_policy::data::{self, Decider, Instances, Layer, Member, Precedence, Rank, Subgroups, Values};
 use dsau_policy::facts::VALUES_CLASS;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{
@@ -47,6 +47,7 @@ const FACTS: &[&str] = &[
     "ipv4_3",
     "arch",
     "ostype",
+    dsau_policy::facts::CODENAME,
     "date",
     "year",
     "month",
@@ -112,7 +113,7 @@ impl Prepared {
     }
 
     /// The rules except those that could not be made from their values.
-    fn valid_rules(&self) -> impl Iterator<Item = &Rule> {
+    pub fn valid_rules(&self) -> impl Iterator<Item = &Rule> {
         self.rules
             .iter()
             .filter(|rule| rule.origin.as_ref().is_none_or(|origin| origin.error.is_none()))
@@ -439,12 +440,27 @@ impl<'s> Host<'s> {
             return None;
         }
         Some(Prepared {
-            rules: data::instantiate(program, rules, &prepared.context).rules,
+            rules: self.instantiate(program, rules, &prepared.context, Assumed::All).rules,
             context: prepared.context.clone(),
             errors: Vec::new(),
             mistakes: OnceCell::new(),
             ..*prepared
         })
+    }
+
+    /// Puts the values into the rules, and drops those that `when=` switches off.
+    fn instantiate(&self, program: &Program, rules: Vec<Rule>, context: &Context, assumed: Assumed<'_>) -> Instances {
+        let mut uncertain = BTreeSet::new();
+        if matches!(assumed, Assumed::All) && rules.iter().any(Rule::has_conditions) {
+            for class in self.possible_classes() {
+                let layers = self.site.tree.layers.get(&*class.to_str_lossy()).into_iter().flatten();
+                uncertain.extend(layers.flatten().flat_map(|layer| layer.dotted_names()));
+            }
+        }
+
+        let mut instances = data::instantiate(program, rules, context, Decider::Check(&uncertain));
+        instances.rules.retain(|rule| !rule.is_switched_off());
+        instances
     }
 
     /// The variables and classes of this host, and its values with the derived ones evaluated.
@@ -487,7 +503,7 @@ impl<'s> Host<'s> {
             .filter(|rule| self.holds(&rule.class) != Membership::No)
             .cloned()
             .collect();
-        let instances = data::instantiate(program, rules, &context);
+        let instances = self.instantiate(program, rules, &context, assumed);
         Ok(Prepared {
             rules: instances.rules,
             context,

@@ -18,6 +18,7 @@
 //! | `roles` | the names and directories of roles |
 //! | `downloads` | the files that stand for downloads |
 //! | `unusable`, `dead_links` | the files that cannot work on a host, or expose a key |
+//! | `habits` | the forms that mean something else in other tools |
 //! | `releases` | the rules for built releases |
 //! | `deploying` | rules that rely on files which only a command brings |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
@@ -36,6 +37,7 @@ mod downloads;
 mod encrypted;
 mod findings;
 mod golden_files;
+mod habits;
 mod host;
 mod names;
 mod output;

@@ -8,6 +8,7 @@ use crate::Site;
 use crate::host::Host;
 use crate::survey::{Survey, Trigger};
 use crate::tree::{GOLDEN, Tree};
+use dsau_policy::data::Layer;
 use dsau_policy::role_paths::local_name_in;
 use dsau_policy::{ClassExpr, GoldenFile, Membership, SiteNames, canonify};
 use dsau_transfer::fsx::Kind;
@@ -70,6 +71,14 @@ impl Site {
 impl SiteNames for Site {
     fn has_value(&self, name: &str) -> bool {
         self.tree.value_names.contains(name)
+    }
+
+    fn declares_value(&self, name: &str) -> bool {
+        let (top, below) = name.split_once('.').unwrap_or((name, ""));
+        let description = self.tree.descriptions.get(top);
+        let is_in_file = |layer: &Layer| layer.has(name);
+        description.is_some_and(|description| description.values.iter().any(|value| value.name == below))
+            || (self.has_value(top) && self.tree.valid_layers().any(is_in_file))
     }
 
     fn sets_variable(&self, name: &str) -> bool {

@@ -197,6 +197,10 @@ impl World for Nowhere<'_> {
         false
     }
 
+    fn has_values(&self) -> bool {
+        false
+    }
+
     fn env(&self, _: &BStr) -> Option<BString> {
         None
     }

@@ -13,18 +13,23 @@ use crate::host::{Host, Source};
 use crate::output::{Installed, Templates};
 use crate::purpose::Former;
 use crate::tree::{ENCRYPTED, OTHERS_READ, OTHERS_SEARCH, Tree};
+use dsau_policy::data::SECRET_PLACEHOLDER;
 use dsau_policy::{ClassExpr, Finding, Flaw, Membership, Rule, Section, Severity, has_private_key};
 use dsau_rules::{BytesPath, FileRules};
 use dsau_transfer::fsx::{Entry, Kind};
 
 /// The names of these checks.
-pub(super) const CHECKS: [&str; 5] = [
+pub(super) const CHECKS: [&str; 6] = [
     "lfs-pointer",
     "ciphertext",
     "interpreter-line",
     "dead-link",
     "readable-key",
+    "unit-secret",
 ];
+
+/// The settings of a unit that `systemctl show` prints for every user, by the start of their names.
+const PUBLIC_SETTINGS: [&str; 2] = ["Environment=", "Exec"];
 
 impl Site {
     /// The findings of these checks, each with the hosts of the kind that has it. `former` describes the revisions that a push replaces,
@@ -99,7 +104,12 @@ impl Site {
             return true;
         }
         let text = tree.beginning(entry.path.as_bstr());
-        Flaw::of(b"", &text).is_some() || has_private_key(&text)
+        let may_have_secret_setting = || {
+            self.outline.site_rules().reports_habits
+                && tree.templates.contains_key(&entry.path)
+                && text.lines().any(is_public_setting)
+        };
+        Flaw::of(b"", &text).is_some() || has_private_key(&text) || may_have_secret_setting()
     }
 
     /// The files of a source that may have a finding.
@@ -153,7 +163,9 @@ impl Host<'_> {
                     !file.is_certain && possible_rules.mode_for(&destination, file.entry.mode, false) & OTHERS_READ == 0
                 };
                 let is_readable = file.is_readable() && !is_in_closed_directory() && !may_be_restricted();
-                judge_content(&destination, &text, is_readable)?
+                let checks_units = self.site.outline.site_rules().reports_habits;
+                judge_content(&destination, &text, is_readable)
+                    .or_else(|| secret_in_unit(&destination, &text).filter(|_| checks_units))?
             };
             Some(Finding::warning(check, &tree.pos(&file.path, 1), message, None))
         };
@@ -227,4 +239,26 @@ fn judge_content(destination: &Path, text: &[u8], is_readable: bool) -> Option<(
         ),
         None => return None,
     })
+}
+
+fn is_public_setting(line: &[u8]) -> bool {
+    PUBLIC_SETTINGS
+        .iter()
+        .any(|start| line.trim_start().starts_with(start.as_bytes()))
+}
+
+/// As [`judge_content`] for a rendered unit, in which a placeholder stands for each secret.
+fn secret_in_unit(destination: &Path, text: &[u8]) -> Option<(&'static str, String)> {
+    let is_unit = destination.iter().any(|name| name == "systemd");
+    let joined = text.replace("\\\n", " ");
+    let line = joined
+        .lines()
+        .find(|line| is_public_setting(line) && line.contains_str(SECRET_PLACEHOLDER))?;
+    let (setting, _) = line.trim_start().split_once_str("=")?;
+    let message = format!(
+        "{}= in {} has a secret, which 'systemctl show' prints for every user",
+        setting.as_bstr(),
+        destination.display()
+    );
+    is_unit.then_some(("unit-secret", message))
 }

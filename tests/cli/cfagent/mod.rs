@@ -1,6 +1,7 @@
 //! `cfagent` as a user runs it, each test in a root of its own (`DSAU_ROOT`). `tests/cases` has the behaviour of single rules.
 
 mod actions;
+mod conditions;
 mod dry_run;
 mod explain;
 mod hostile_file_systems;

@@ -441,3 +441,37 @@ fn old_agent_gets_no_described_role() {
     };
     assert_eq!([0, 1].map(is_refused), [true, false]);
 }
+
+#[test]
+fn rule_that_is_switched_off_loses_its_file() {
+    let Some(site) = RoleSite::new() else { return };
+    site.write("roles/app/forward", "text");
+    let source = site.site.path("roles/app/forward");
+    let rule = format!(
+        "copy: {} dest=$(root)/disk/forward server={SERVER} when=app.target",
+        source.display()
+    );
+    site.write(RULES, &rule);
+    for (values, expected) in [("app.target = 'x'", "text"), ("app.target = ''", "none")] {
+        site.write(VALUES, values);
+        site.push(&[]).success();
+        assert_eq!(site.on_disk("forward"), expected);
+    }
+    site.push(&["--rollback"]).success();
+    assert_eq!(site.on_disk("forward"), "text");
+}
+
+#[test]
+fn failed_formula_holds_the_templates() {
+    let Some(site) = RoleSite::new() else { return };
+    let template = "roles/app/files/etc/limit.cftemplate";
+    site.write(template, "limit 512");
+    site.push(&[]).success();
+    site.write(
+        VALUES,
+        "heap = { dsau_derive = '{{dsau_cpus}}m' }\nlimit = { dsau_derive = '{{mul heap 2}}' }",
+    );
+    site.write(template, "{{#if limit}}limit {{limit}}{{else}}unlimited{{/if}}");
+    site.push(&[]).failure();
+    assert_eq!(site.on_disk("etc/limit"), "limit 512");
+}

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::ops::ControlFlow;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -40,7 +41,7 @@ pub static ACTION: Action = Action {
 /// The list separator may split a command by mistake, as it does with `/bin/echo a:b`. If a part is not a command, none may run. The
 /// result is then one job with the whole text, and with that part as its second value, which [`work`] reports as an error.
 pub(crate) fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)> {
-    let text = query.current_context().command_text(rule.promiser.as_bstr());
+    let text = list_text(query, rule);
     let parts: Vec<_> = query
         .iterate(text.as_bstr())
         .into_iter()
@@ -51,8 +52,17 @@ pub(crate) fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)
     }
 
     let has_literal_separator = query.splits_itself(text.as_bstr());
+    // A list among the arguments gives commands that all have one program.
+    let first_program = program_in(&parts[0].0);
+    if query.site_rules().has_shell_commands
+        && parts.iter().all(|(part, _)| program_in(part) == first_program)
+        && !has_literal_separator
+    {
+        return parts;
+    }
+
     let bad = parts.iter().map(|(part, _)| part).find(|part| {
-        let program = part.split(u8::is_ascii_whitespace).next().unwrap_or_default().as_bstr();
+        let program = program_in(part);
         // A part is no command if it does not begin with an absolute path. If the text itself has the separator, that is not enough:
         // `/bin/tar -f host:/file` is split into `/bin/tar -f host` and `/file`. So the program must then also exist as a file.
         !part.starts_with(b"/") || (has_literal_separator && !program.as_path().is_file())
@@ -61,6 +71,26 @@ pub(crate) fn commands(query: &Query<'_>, rule: &Rule) -> Vec<(BString, BString)
         Some(bad) => vec![(query.expand(rule.promiser.as_bstr()), bad.clone())],
         None => parts,
     }
+}
+
+fn program_in(line: &[u8]) -> &BStr {
+    line.split(u8::is_ascii_whitespace).next().unwrap_or_default().as_bstr()
+}
+
+/// The command of a rule, ready to be split as a list. A text whose parts all begin with a program of this host has always been such a
+/// list, so it stays one on a strict site.
+fn list_text(query: &Query<'_>, rule: &Rule) -> BString {
+    let context = query.current_context();
+    let text = context.command_text(rule.promiser.as_bstr());
+    let as_list = context.command_list_text(rule.promiser.as_bstr());
+    let is_program = |part: &BString| {
+        let meta = program_in(part).as_path().metadata();
+        part.starts_with(b"/") && meta.is_ok_and(|meta| meta.is_file() && meta.mode() & 0o111 != 0)
+    };
+    if text != as_list && query.iterate(as_list.as_bstr()).iter().all(is_program) {
+        return as_list;
+    }
+    text
 }
 
 /// When a command prints this, the rest of its output is ignored.
@@ -438,7 +468,8 @@ pub(super) fn conclude_repetition(run: &mut Run<'_>, job: &Job, result: Repeated
 /// The expanded text of `unless=`. If the command and its test name the same list, the test gets the same element as the command.
 fn test_line(query: &Query<'_>, job: &Job) -> Option<BString> {
     let written = job.rule.attrs.get("unless")?.value.as_bstr();
-    let [command, test] = [job.rule.promiser.as_bstr(), written].map(|text| query.current_context().command_text(text));
+    let command = list_text(query, &job.rule);
+    let test = query.current_context().command_text(written);
     let mut pairs = query.iterate_tied(command.as_bstr(), test.as_bstr());
     pairs.retain(|(command, _)| *command == job.object);
     // The paired test is used only if exactly one test belongs to this command, and the text of the test has no separator of its own.
@@ -460,6 +491,7 @@ impl Test {
         Test(Command {
             argv: Argv::from_line(line.as_bstr(), matches!(command.argv, Argv::Shell(_))),
             timeout: command.timeout.or(Some(Test::TIMEOUT)),
+            has_fixed_path: command.has_fixed_path || !process::has_absolute_program(&line),
             ..command.clone()
         })
     }
@@ -544,7 +576,8 @@ fn prepare(run: &mut Run<'_>, job: &Job) -> Result<Command, String> {
     };
     let mut command = Command::new(Argv::from_line(job.object.as_bstr(), shell));
     command.search_path = run.query.flag(job, "noabspath", false);
-    if !command.search_path && !job.object.starts_with(b"/") {
+    command.has_fixed_path = !command.search_path && !job.object.starts_with(b"/");
+    if command.has_fixed_path && !(job.rule.quoted && run.query.current_context().is_command(&job.object)) {
         return Err(format!(
             "{} is not an absolute path (noabspath=true allows it)",
             job.object

@@ -82,6 +82,8 @@ pub struct SavedCommand {
     chroot: Option<PathBuf>,
     #[serde(default)]
     background: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_fixed_path: bool,
     /// The classes that triggered it; empty if they are not known.
     #[serde(default)]
     triggers: BTreeSet<String>,
@@ -99,6 +101,7 @@ impl SavedCommand {
             chdir: command.chdir.clone(),
             chroot: command.chroot.clone(),
             background: command.background,
+            has_fixed_path: command.has_fixed_path,
             triggers,
         }
     }
@@ -116,6 +119,7 @@ impl SavedCommand {
             chroot: self.chroot.clone(),
             background: self.background,
             search_path: true,
+            has_fixed_path: self.has_fixed_path,
             ..Command::new(Argv::from_line(line.as_ref(), self.shell))
         };
         Repetition::new(line, command, self.triggers.clone())

@@ -56,8 +56,9 @@ impl AgentRun<'_> {
         let inputs = parts.machine.inputs().to_path_buf();
         let mut reader = Reader::replaying(parts.machine, kept).in_run(inputs, parts.files.clone());
         let check = policy::Options::default();
-        let program = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader)
+        let mut program = policy::load(entry.as_bytes().as_bstr(), phase, &check, context, &mut reader)
             .map_err(|_| EarlyExit::FAILED)?;
+        program.context.has_outdated_values = phase == Phase::Main;
         let used = reader.used;
         report_files(parts, phase, used);
 

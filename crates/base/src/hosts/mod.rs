@@ -36,7 +36,7 @@ pub use list::{expand, expand_lines, expand_with, filter_with, only_filters};
 pub use name::{HostName, ThisMachine, kernel_host_name};
 pub use natural::natural;
 pub use nodeset::{exact_set, expand_nodeset, expand_rangeset, written};
-pub use range::indices;
+pub use range::{indices, names_in_ranges};
 pub use set::HostSet;
 pub use sources::{GroupName, GroupText, ListNote, ListSources};
 pub use spelling::{merge_spellings, symmetric_difference};

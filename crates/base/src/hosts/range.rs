@@ -122,6 +122,12 @@ pub(super) fn group_names(word: &str) -> Result<Vec<String>, String> {
     }
 }
 
+/// The names that a name with ranges stands for. `None` if it is invalid, or if there are more than `limit`.
+pub fn names_in_ranges(name: &str, limit: usize) -> Option<Vec<String>> {
+    let pattern = Pattern::parse(name).ok()?;
+    (pattern.count() <= limit as u128).then(|| pattern.names())
+}
+
 /// The indices below `len` in ranges such as `0-3,9` or `1-9/2`, in ascending order without duplicates.
 pub fn indices(text: &str, len: usize) -> Result<Vec<usize>, super::ListError> {
     let mut found = std::collections::BTreeSet::new();

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use super::child;
+use super::{child, environment};
 use bstr::{BStr, BString, ByteSlice};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, killpg};
@@ -106,6 +106,8 @@ pub struct Command {
     pub unset: Vec<OsString>,
     /// Search `PATH` for a program without a slash; otherwise its path must be absolute.
     pub search_path: bool,
+    /// Programs are found in [`environment::PATH`], whatever `PATH` this process has.
+    pub has_fixed_path: bool,
     /// Bytes of one line that are kept.
     pub line_limit: usize,
     /// Pass standard error through instead of joining it with standard output.
@@ -128,10 +130,24 @@ impl Command {
             env: Vec::new(),
             unset: Vec::new(),
             search_path: false,
+            has_fixed_path: false,
             line_limit: LINE_LIMIT,
             errors_apart: false,
         }
     }
+
+    /// A command line of a policy. Unless it begins with an absolute path, its programs are found by the fixed `PATH`.
+    pub fn from_line(line: &BStr, shell: bool) -> Command {
+        Command {
+            has_fixed_path: !has_absolute_program(line),
+            ..Command::new(Argv::from_line(line, shell))
+        }
+    }
+}
+
+/// Whether a command line begins with an absolute path, or with the `!` of the shell and such a path.
+pub fn has_absolute_program(line: &[u8]) -> bool {
+    line.starts_with(b"/") || line.starts_with(b"! /")
 }
 
 /// How a command ended.
@@ -233,7 +249,7 @@ pub fn build(command: &Command) -> io::Result<std::process::Command> {
         }
         Argv::Direct(words) => {
             let program = words.first().ok_or_else(|| invalid("the command is empty"))?;
-            if !program.starts_with(b"/") && !command.search_path {
+            if !program.starts_with(b"/") && !command.search_path && !command.has_fixed_path {
                 return Err(invalid(&format!("{program} is not an absolute path")));
             }
             let mut builder = std::process::Command::new(OsStr::from_bytes(program));
@@ -247,6 +263,9 @@ pub fn build(command: &Command) -> io::Result<std::process::Command> {
     builder.env_remove(PUSHED);
     for name in &command.unset {
         builder.env_remove(name);
+    }
+    if command.has_fixed_path {
+        builder.env("PATH", environment::PATH.join(":"));
     }
     builder.envs(command.env.iter().map(|(name, value)| (name, value)));
     if command.timeout.is_some() || command.background {

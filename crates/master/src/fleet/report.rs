@@ -43,6 +43,9 @@ pub struct RunReport {
     /// The agent obeys `database=`, `buildinput=` and `cfrun --rebuild`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_databases: bool,
+    /// The agent has the class `dsau_when`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_when: bool,
     /// The agent evaluates derived values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_derived_values: bool,

@@ -122,6 +122,13 @@ impl PolicyFiles for Inputs<'_> {
         }
     }
 
+    fn may_have_ranges(&mut self) -> bool {
+        match self.place {
+            Place::Frozen(tree, _) => tree.expands_ranges,
+            Place::Unfrozen(..) | Place::Directory(_) => true,
+        }
+    }
+
     fn names(&mut self) -> Vec<BString> {
         let mut files = Vec::new();
         let mut directories = 0;

@@ -217,13 +217,13 @@ impl PushLog {
         let highest = pushes.iter().map(|push| push.number).chain(self.trees()?).max();
         let number = highest.unwrap_or_default() + 1;
 
-        // Compares an earlier tree with the frozen one, once for each. Returns whether that tree is still kept and asks for the same
-        // rebuild, and the changes.
+        // Compares an earlier tree with the frozen one, once for each. Returns whether that tree is still kept and has the same
+        // marks, and the changes.
         let mut differences = BTreeMap::new();
         let mut changes_since = |tree: u64| -> (bool, Vec<(BString, TreeChange)>) {
             let compare = || {
                 let before = self.tree(tree).ok().flatten();
-                let is_alike = before.as_ref().is_some_and(|before| before.rebuild == frozen.rebuild);
+                let is_alike = before.as_ref().is_some_and(|before| before.has_marks_of(frozen));
                 (is_alike, before.unwrap_or_default().changes(frozen))
             };
             differences.entry(tree).or_insert_with(compare).clone()
@@ -248,7 +248,7 @@ impl PushLog {
                     step.to = push.tree;
                 }
 
-                let has_changes = !paths.is_empty() || old.rebuild != new.rebuild;
+                let has_changes = !paths.is_empty() || !old.has_marks_of(new);
                 // Between a checkout and the working tree the owners of all files differ, which no host sees.
                 let is_seen = |(path, _): &(BString, TreeChange)| match (old.get(path), new.get(path)) {
                     (Some(old), Some(new)) if has_checkouts => old.differs_on_hosts(new, path),

@@ -15,6 +15,7 @@ enum Access {
     Read(BString, Option<Vec<u8>>),
     Names(Vec<BString>),
     Roles(BTreeSet<String>),
+    Ranges(bool),
 }
 
 struct Recorder<'a> {
@@ -35,6 +36,12 @@ impl PolicyFiles for Recorder<'_> {
         roles
     }
 
+    fn may_have_ranges(&mut self) -> bool {
+        let may_have = self.files.may_have_ranges();
+        self.accesses.push(Access::Ranges(may_have));
+        may_have
+    }
+
     fn names(&mut self) -> Vec<BString> {
         let names = self.files.names();
         self.accesses.push(Access::Names(names.clone()));
@@ -51,6 +58,7 @@ fn is_unchanged(accesses: &[Access], entry: &str, files: &mut dyn PolicyFiles) -
             Access::Read(name, text) => files.read(name.as_ref()) == *text,
             Access::Names(names) => files.names() == *names,
             Access::Roles(roles) => files.roles() == *roles,
+            Access::Ranges(may_have) => files.may_have_ranges() == *may_have,
         })
 }
 

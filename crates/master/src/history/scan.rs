@@ -153,7 +153,11 @@ impl TreeState {
         }
         drop(entries);
         let objects = objects.into_iter().collect();
-        (TreeState { objects, rebuild: None }, unknown)
+        let tree = TreeState {
+            objects,
+            ..TreeState::default()
+        };
+        (tree, unknown)
     }
 
     /// Adds files, with the digest and size that `read` returns. With `strict`, a file that is being written is an error.

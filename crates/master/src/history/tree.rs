@@ -41,6 +41,9 @@ pub struct TreeState {
     /// What `cfrun --rebuild` has asked for. It belongs to this one revision, and is no file of the site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebuild: Option<Rebuild>,
+    /// The groups of the policy have ranges. In a revision without this mark, they name no host, as in the version that has made it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) expands_ranges: bool,
 }
 
 /// The order to build a release again.
@@ -279,12 +282,14 @@ impl TreeState {
     }
 
     pub(crate) fn differs_only_in_clients(&self, other: &TreeState) -> bool {
+        let has_same_groups = self.expands_ranges == other.expands_ranges;
         let [own, other] = [self, other].map(|tree| {
             tree.objects
                 .iter()
                 .filter(|(key, _)| !MASTER_ONLY.contains(&key.as_str()))
         });
-        own.clone().count() == other.clone().count()
+        has_same_groups
+            && own.clone().count() == other.clone().count()
             && own
                 .zip(other)
                 .all(|((key, object), (other_key, other))| key == other_key && object.equals(other))
@@ -306,6 +311,11 @@ impl TreeState {
             .collect()
     }
 
+    /// Whether two trees with the same files would also mean the same.
+    pub(crate) fn has_marks_of(&self, other: &TreeState) -> bool {
+        self.rebuild == other.rebuild && self.expands_ranges == other.expands_ranges
+    }
+
     /// The objects below a directory, as a tree of their own.
     pub fn below(&self, dir: &str) -> TreeState {
         let prefix = format!("{dir}/");
@@ -313,7 +323,7 @@ impl TreeState {
             |(key, object): (&String, &TreeObject)| Some((key.strip_prefix(&prefix)?.to_string(), object.clone()));
         TreeState {
             objects: self.objects.range(prefix.clone()..).map_while(inside).collect(),
-            rebuild: None,
+            ..TreeState::default()
         }
     }
 
@@ -365,6 +375,9 @@ impl TreeState {
         }
         if let Some(Rebuild { link, at }) = &self.rebuild {
             buffer.extend_from_slice(format!("\0{link}\0{at}").as_bytes());
+        }
+        if self.expands_ranges {
+            buffer.extend_from_slice(b"\0ranges");
         }
         hasher.update(&buffer).finalize().to_hex()[..32].to_string()
     }

@@ -89,6 +89,7 @@ impl PushLog {
     pub(super) fn cache_stamps(&self, frozen: &TreeState, stored: &TreeState) -> io::Result<()> {
         let restamped = TreeState {
             rebuild: None,
+            expands_ranges: false,
             objects: frozen
                 .objects
                 .iter()

@@ -139,6 +139,9 @@ pub enum Doubt {
     LostGroup(String),
     #[error("roles/{0} has lost its role.cf, so its hosts will lose the role, and every host can read its files")]
     LostRole(String),
+    /// Only a person is asked; a script gets a warning.
+    #[error("no host will have {}", .0.iter().map(|role| format!("the role {role}")).collect::<Vec<_>>().join(" or "))]
+    EmptiedRoles(Vec<String>),
 }
 
 fn shallow(is_shallow: bool) -> &'static str {

@@ -14,10 +14,12 @@ use crate::history::{TreeState, class_of};
 use crate::registry::Registry;
 use crate::registry::access::Site;
 use crate::staging::{Staging, StagingError};
+use dsau_base::template::{MAX_BYTES, uses_newer_helper};
 use dsau_base::text::normalized_host_name;
-use dsau_policy::facts::{DATABASES_CLASS, RELEASES_CLASS, ROLES_CLASS};
+use dsau_policy::data::TEMPLATE_SUFFIX;
+use dsau_policy::facts::{CODENAME, DATABASES_CLASS, RELEASES_CLASS, ROLES_CLASS, WHEN_CLASS};
 use dsau_policy::role_paths::{RolePart, RolePath, description_of_role};
-use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section};
+use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section, WHEN};
 
 /// Something that older versions lack.
 #[derive(Debug)]
@@ -132,6 +134,57 @@ const LACKS: &[Lack] = &[
             })
         }),
     },
+    // As the master, an old node would serve the files of a group by other members, and could not check a push.
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for when=, ranges in groups, commands without a path \
+                  and the helpers for texts",
+        remedy: REPORT,
+        is_known: |report| report.knows_when,
+        is_used: |uses| {
+            uses.outline.has_attribute(WHEN)
+                || uses.outline.has_ranges()
+                || uses.outline.has_newer_commands()
+                || !uses.with_newer_names.is_empty()
+        },
+        is_needed: None,
+    },
+    Lack {
+        message: "these hosts would read a rule with when=, but their dsau is too old for it",
+        remedy: "or move the rule to a file that they do not import",
+        is_known: |report| report.knows_when,
+        is_used: |uses| uses.outline.has_attribute(WHEN),
+        is_needed: Some(|uses, site, host| {
+            uses.reads(WHEN_CLASS, site, host, |classes| {
+                uses.outline.reads_attribute(WHEN, classes)
+            })
+        }),
+    },
+    // An old agent would take a range for the name of another host.
+    Lack {
+        message: "these hosts are named by a range in a group, but their dsau is too old for ranges",
+        remedy: "or write their names out",
+        is_known: |report| report.knows_when,
+        is_used: |uses| uses.outline.has_ranges(),
+        is_needed: Some(|uses, _, host| uses.outline.may_be_in_range(host)),
+    },
+    Lack {
+        message: "these hosts would read a command without a path or with a colon, but their dsau is too old for that",
+        remedy: "or write the absolute path, and \\: for the colon",
+        is_known: |report| report.knows_when,
+        is_used: |uses| uses.outline.has_newer_commands(),
+        is_needed: Some(|uses, site, host| {
+            uses.reads(WHEN_CLASS, site, host, |classes| {
+                uses.outline.reads_newer_command(classes)
+            })
+        }),
+    },
+    Lack {
+        message: "these hosts would get a template or formula with dsau_codename or a helper for texts, but their dsau is too old for that",
+        remedy: REPORT,
+        is_known: |report| report.knows_when,
+        is_used: |uses| !uses.with_newer_names.is_empty(),
+        is_needed: Some(|uses, site, host| uses.is_any_served(&uses.with_newer_names, site, host)),
+    },
 ];
 
 /// The attributes of `releases:` that version 0.7 rejects.
@@ -148,6 +201,8 @@ struct Uses<'a> {
     registry: &'a Registry,
     /// The files with derived values.
     with_formulas: Vec<BString>,
+    /// The templates and files of values with a helper or a fact that version 0.7 lacks.
+    with_newer_names: Vec<BString>,
     /// The downloads with `initial`.
     with_initial: Vec<BString>,
     /// The roles that have a `role.toml`.
@@ -166,6 +221,13 @@ impl<'a> Uses<'a> {
             key.ends_with(".toml")
                 && (key.starts_with("values/") || frozen.role_path(key.as_bytes()).is_some_and(is_defaults))
         };
+        let has_newer_names = |key: &&String| {
+            let text = frozen
+                .objects
+                .get(*key)
+                .and_then(|file| contents.text(&file.digest, MAX_BYTES));
+            text.is_some_and(|text| uses_newer_helper(&text) || text.contains_str(CODENAME))
+        };
         let downloads = downloads::of_tree(staging.master(), frozen, outline);
 
         Uses {
@@ -176,6 +238,13 @@ impl<'a> Uses<'a> {
                 .keys()
                 .filter(is_of_values)
                 .filter(|key| frozen.derived_values_in(key, &contents).is_some())
+                .map(|key| key.as_str().into())
+                .collect(),
+            with_newer_names: frozen
+                .objects
+                .keys()
+                .filter(|key| is_of_values(key) || key.as_bytes().ends_with(TEMPLATE_SUFFIX))
+                .filter(has_newer_names)
                 .map(|key| key.as_str().into())
                 .collect(),
             described_roles: outline

@@ -166,7 +166,9 @@ impl Prepared<'_> {
             self.review(staging, &frozen, checked, request, operator)?;
             frozen
         } else if is_restored {
-            staging.freeze()?
+            let mut frozen = staging.freeze()?;
+            frozen.expands_ranges &= rollback.tree.expands_ranges;
+            frozen
         } else if let Some(revision) = destination {
             staging.tree_of(revision)?
         } else {

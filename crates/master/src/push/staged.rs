@@ -247,7 +247,11 @@ impl Prepared<'_> {
         operator: &mut dyn Operator,
     ) -> Result<(TreeState, Checked), PushError> {
         let (mut frozen, checked) = self.freeze_checked(staging, source, request, operator)?;
-        staging.complete(&mut frozen, matches!(source.origin(), Origin::Revision(_)))?;
+        let earlier = match *source.origin() {
+            Origin::Revision(number) => Some(number),
+            _ => None,
+        };
+        staging.complete(&mut frozen, earlier)?;
         Ok((frozen, checked))
     }
 
@@ -284,6 +288,9 @@ impl Prepared<'_> {
             if let Some(role) = review.lost_role.clone() {
                 request.settle(Doubt::LostRole(role), operator)?;
             }
+            if !review.emptied_roles.is_empty() && review.lost_role.is_none() {
+                request.settle(Doubt::EmptiedRoles(review.emptied_roles.clone()), operator)?;
+            }
             if review.ends_strict {
                 request.settle(Doubt::EndsStrict, operator)?;
             }
@@ -300,7 +307,7 @@ impl Prepared<'_> {
     /// frozen tree. Otherwise it gets the number 0.
     fn candidate(&self, source: &Source, frozen: &TreeState) -> std::io::Result<Revision> {
         let log = self.master.push_log()?;
-        let is_same = |tree: TreeState| tree.rebuild == frozen.rebuild && tree.changes(frozen).is_empty();
+        let is_same = |tree: TreeState| tree.has_marks_of(frozen) && tree.changes(frozen).is_empty();
         if let Origin::Revision(number) = *source.origin()
             && is_same(log.tree_or_empty(number))
         {

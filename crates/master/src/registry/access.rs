@@ -147,6 +147,7 @@ impl<'a> Site<'a> {
             classes: Vec::from_iter(BTreeSet::from_iter(own.map(ToString::to_string))),
             addresses: host.addresses.to_vec(),
             roles: access.roles(self.outline).cloned().collect(),
+            expands_ranges: self.outline.has_ranges(),
         }
     }
 

@@ -59,19 +59,33 @@ impl Staging<'_> {
             .push_log()?
             .freeze(Retention::Revision)
             .map_err(StagingError::Freeze)?;
+        self.mark_ranges(&mut frozen);
         let outline = self.accept(&frozen)?;
         self.add_members(&mut frozen, &outline)?;
         Ok(frozen)
     }
 
     /// Adds the members of the groups to a stored tree that is about to be pushed. Fails if these members are in doubt, or if a secret
-    /// cannot be served. `keeps_members` is for the tree of an earlier revision: it has its members already, and they stay as they are.
-    pub(crate) fn complete(&mut self, frozen: &mut TreeState, keeps_members: bool) -> Result<(), StagingError> {
+    /// cannot be served. If the tree is that of the `earlier` revision, its groups keep their members.
+    pub(crate) fn complete(&mut self, frozen: &mut TreeState, earlier: Option<u64>) -> Result<(), StagingError> {
+        match earlier {
+            Some(number) => frozen.expands_ranges = self.master.push_log()?.tree_or_empty(number).expands_ranges,
+            None => self.mark_ranges(frozen),
+        }
+
         let outline = self.accept(frozen)?;
-        if !keeps_members && let Some(doubt) = self.add_members(frozen, &outline)? {
+        if earlier.is_none()
+            && let Some(doubt) = self.add_members(frozen, &outline)?
+        {
             return Err(StagingError::Members(doubt));
         }
         self.check_secrets(frozen)
+    }
+
+    /// Only a tree that has ranges keeps the mark, so that all others keep their IDs.
+    fn mark_ranges(&self, frozen: &mut TreeState) {
+        frozen.expands_ranges = true;
+        frozen.expands_ranges = self.outline(frozen).has_ranges();
     }
 
     /// Checks that a tree can be served, and notes in the registry which of its directories are private. Returns the policy of the tree.

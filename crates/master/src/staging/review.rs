@@ -22,14 +22,14 @@ use crate::registry::access::{Site, network_key};
 pub use audience::Owner;
 use audience::Privacy;
 pub use directories::Directory;
-use dsau_base::hosts::CfrunHosts;
+use dsau_base::hosts::{CfrunHost, CfrunHosts};
 use dsau_base::sys::accounts::PersonalIds;
 use dsau_base::template::{GoldenTemplate, TemplateError};
 use dsau_base::text::normalized_host_name;
-use dsau_policy::KnownHost;
 use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
 use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_paths::RolePath;
+use dsau_policy::{KnownHost, Membership};
 pub use modes::PrivateFiles;
 pub use refusal::AudienceRefusal;
 
@@ -65,6 +65,8 @@ pub enum Warning {
     OtherNames { host: String, class: String },
     /// These hosts have had a secret, and no longer get it.
     KnownSecret { file: BString, hosts: Vec<String> },
+    /// These hosts no longer have a role.
+    LeftRole { role: String, hosts: Vec<String> },
 }
 
 impl fmt::Display for Warning {
@@ -108,6 +110,7 @@ impl fmt::Display for Warning {
                 "rotate {file}: it is no longer for {}, which had it",
                 hosts.join(", ")
             ),
+            Warning::LeftRole { role, hosts } => write!(f, "the role {role} is taken from {}", hosts.join(", ")),
             Warning::Published { from, to } => {
                 write!(f, "{to} has the same content as {from}, and is served to every host")
             }
@@ -137,6 +140,8 @@ pub struct Review {
     pub lost_group: Option<String>,
     /// A directory that is no longer a role.
     pub lost_role: Option<String>,
+    /// The roles that the hosts of the push lose, and that the tree gives to no host.
+    pub emptied_roles: Vec<String>,
     /// The files that have become readable on the master, and that a rule keeps private on the hosts. At first the set has the files that
     /// the last push recorded as such. [`Review::opened`] then brings it up to date for this push.
     private_by_rule: BTreeSet<BString>,
@@ -385,6 +390,7 @@ impl Staging<'_> {
         );
 
         let names: Vec<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
+        let mut leaving = BTreeMap::<String, BTreeSet<String>>::new();
         for number in revisions {
             // A lost revision counts as an empty tree. A push is the remedy for the loss, so the loss must not prevent the push.
             let old = log.tree(number).ok().flatten().unwrap_or_default();
@@ -412,6 +418,9 @@ impl Staging<'_> {
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
                 review.lost_role = review.lost_role.or_else(|| losses::lost_role(sides));
                 review.lost_group = review.lost_group.or_else(|| losses::lost_group(sides, &moving));
+                for (role, hosts) in losses::leaving_roles(sides, &moving) {
+                    leaving.entry(role).or_default().extend(hosts);
+                }
             }
 
             review.ends_strict |= old_outline.site_rules().is_strict() && !rules.is_strict();
@@ -431,6 +440,19 @@ impl Staging<'_> {
                     .into_iter()
                     .filter(|warning| seen.insert(warning.to_string())),
             );
+        }
+
+        for (role, hosts) in leaving {
+            let has_role = |host: &CfrunHost| {
+                let name = normalized_host_name(&host.name);
+                new.roles_of(targets.registry.known_host(&name), Membership::Unknown)
+                    .contains(&*role)
+            };
+            if !list.hosts.iter().any(has_role) {
+                review.emptied_roles.push(role.clone());
+            }
+            let hosts = Vec::from_iter(hosts);
+            review.warnings.push(Warning::LeftRole { role, hosts });
         }
 
         // Who may read each directory depends only on the new tree.

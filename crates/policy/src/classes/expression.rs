@@ -61,6 +61,23 @@ impl ClassExpr {
         }))
     }
 
+    /// The predicate that never holds, whichever classes are defined.
+    pub(crate) fn never() -> Self {
+        ClassExpr(Arc::new(Inner {
+            text: "!any".into(),
+            node: Node::Empty,
+        }))
+    }
+
+    /// In a check: a predicate that only the host can decide, because nothing defines its class.
+    pub(crate) fn undecided() -> Self {
+        let name = BString::from("dsau_undecided");
+        ClassExpr(Arc::new(Inner {
+            text: name.clone(),
+            node: Node::Name(name),
+        }))
+    }
+
     /// Parses a predicate without its `::`.
     pub fn parse(text: impl AsRef<[u8]>) -> Result<Self, ClassExprError> {
         let text = text.as_ref();

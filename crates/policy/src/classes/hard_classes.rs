@@ -56,6 +56,8 @@ pub const ROLES_CLASS: &str = "dsau_roles";
 pub const RELEASES_CLASS: &str = "dsau_releases";
 /// Agents that know `database=` and `buildinput=` define this.
 pub const DATABASES_CLASS: &str = "dsau_databases";
+/// Agents that know `when=`, ranges in groups, commands as in a shell, and the helpers for texts define this.
+pub const WHEN_CLASS: &str = "dsau_when";
 
 /// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
 pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
@@ -110,6 +112,7 @@ static SINGLE: &[&str] = &[
     ROLES_CLASS,
     RELEASES_CLASS,
     DATABASES_CLASS,
+    WHEN_CLASS,
     SCHEDULER_CLASS,
     TEST_CLASS,
     "VMware",

@@ -11,5 +11,6 @@
 pub(crate) mod changed;
 pub(crate) mod expression;
 pub(crate) mod hard_classes;
+pub(crate) mod members;
 pub(crate) mod ranges;
 pub(crate) mod satisfy;

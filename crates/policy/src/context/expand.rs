@@ -227,35 +227,6 @@ impl Context {
                 .any(|fragment| fragment.reference.is_none() && fragment.choices.len() > 1)
     }
 
-    /// The text of a command for [`Context::iterate`]. A command with a URL among its arguments is not itself a list, so the colons
-    /// that are written in it get a backslash. Its variables may still be lists.
-    pub fn command_text(&self, command: &BStr) -> BString {
-        if self.split() != b':' {
-            return command.into();
-        }
-
-        let program_end = command.find_byteset(b" \t\n").unwrap_or(command.len());
-        let mut escaped = BString::default();
-        let mut has_url = false;
-        let mut at = 0;
-        while at < command.len() {
-            let rest = &command.as_bytes()[at..];
-            // A reference and an escaped colon are copied as a whole, so their colons are not looked at.
-            let len = match rest {
-                [b'$', ..] => Cursor::reference_len(rest).max(1),
-                [b'\\', b':', ..] => 2,
-                _ => 1,
-            };
-            if rest.starts_with(b":") {
-                has_url |= at > program_end && rest.starts_with(b"://");
-                escaped.push(b'\\');
-            }
-            escaped.extend_from_slice(&rest[..len]);
-            at += len;
-        }
-        if has_url { escaped } else { command.into() }
-    }
-
     /// Whether the text has too many combinations.
     pub(crate) fn too_many(&self, text: &BStr) -> bool {
         text.contains(&b'$') && count(&self.fragments(text)).is_none_or(|count| count > MAX_PRODUCTS)

@@ -2,6 +2,7 @@
 //! the host, and `strict_site` the setting that selects the rules of a site.
 
 pub(crate) mod arguments;
+mod commands;
 pub(crate) mod expand;
 mod roles;
 pub(crate) mod strict_site;
@@ -66,6 +67,10 @@ pub struct Context {
     /// See [`Context::hide_role`].
     pub(crate) hidden_roles: Vec<String>,
     pub(crate) subgroups: Subgroups,
+    /// See [`Context::rules_for_reading`].
+    pub(crate) is_strict_below: bool,
+    /// The values are those of an earlier policy, because the current one has errors.
+    pub has_outdated_values: bool,
     /// The arguments of a method.
     pub(crate) arguments: Vec<BString>,
     /// How many of the arguments are bound to parameters so far.

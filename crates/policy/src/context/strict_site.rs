@@ -23,4 +23,14 @@ impl Context {
             SiteRules::default()
         }
     }
+
+    /// The rules by which a statement is read. Unlike [`Context::site_rules`], they also follow a `StrictSite` further down in the file,
+    /// where the wizard appends it.
+    pub fn rules_for_reading(&self) -> SiteRules {
+        if self.is_strict_below {
+            SiteRules::STRICT
+        } else {
+            self.site_rules()
+        }
+    }
 }

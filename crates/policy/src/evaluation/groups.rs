@@ -6,7 +6,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::functions::{self, FunctionKind};
 use super::statements::Evaluation;
-use crate::classes::hard_classes;
+use crate::classes::{hard_classes, members};
 use crate::facts::Identity;
 use crate::keywords::function_names;
 use crate::syntax::ast::{Call, Expression, Value};
@@ -69,15 +69,13 @@ impl Evaluation<'_> {
                         return;
                     }
 
-                    // People write lists with commas; no class or host has one in its name.
-                    let members: Vec<&[u8]> = if word.starts_with(b"/") {
-                        vec![&word]
+                    let members = if word.starts_with(b"/") {
+                        vec![word]
                     } else {
-                        word.split(|byte| *byte == b',').collect()
+                        members::members(&word, word.contains(&b'[') && self.expands_ranges())
                     };
                     members
                         .into_iter()
-                        .filter(|member| !member.is_empty())
                         .map(|member| self.member_of(name, member.as_bstr(), pos))
                         .collect()
                 }
@@ -97,6 +95,14 @@ impl Evaluation<'_> {
 
         if is_member {
             self.program.context.define(name);
+        }
+    }
+
+    /// A host follows its master, which expands no ranges in a revision that an older version has made.
+    fn expands_ranges(&self) -> bool {
+        match &self.world.host_facts().identity {
+            Some(identity) => identity.expands_ranges,
+            None => self.program.context.rules_for_reading().expands_ranges,
         }
     }
 

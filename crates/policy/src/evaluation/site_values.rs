@@ -7,13 +7,14 @@ use std::sync::Arc;
 use bstr::ByteSlice;
 
 use super::roles::{Defaults, RoleFiles, refuse_unfit_roles};
+use crate::substitution::condition::Decider;
 use crate::substitution::derived::derive;
 use crate::substitution::rules::instantiate;
 use crate::values::directory::{ValueFile, values_beside};
 use crate::values::layer::{Layer, MAX_VALUE_FILE};
 use crate::values::merge::Values;
 use crate::values::precedence::{Precedence, Rank};
-use crate::{Context, PolicyError, Pos, Program, World};
+use crate::{Context, PolicyError, Pos, Program, Rule, World};
 use dsau_base::text::error_text;
 
 /// Reads the values beside the policy, and puts them into its rules.
@@ -23,7 +24,7 @@ pub(super) fn apply_values(
     world: &mut dyn World,
 ) -> Result<(), Vec<PolicyError>> {
     let Some(dir) = program.files.first().and_then(|file| values_beside(file)) else {
-        return Ok(());
+        return fill_in(program, world);
     };
 
     let values = Values::merge(
@@ -35,15 +36,24 @@ pub(super) fn apply_values(
             .descriptions_of(program.context.roles(), world)
             .map_err(|error| vec![error])?;
     }
-    if values.is_empty() {
+    if !values.is_empty() {
+        program.context.set_values(values);
+        derive(&mut program.context, None)?;
+    }
+    fill_in(program, world)
+}
+
+/// Puts the values into the rules, and refuses the roles that they do not fit.
+fn fill_in(program: &mut Program, world: &dyn World) -> Result<(), Vec<PolicyError>> {
+    // Conditions are decided also on a host that has no values.
+    let has_conditions = world.has_values() && program.rules.iter().any(Rule::has_conditions);
+    if program.context.values().is_empty() && !has_conditions {
         refuse_unfit_roles(program, world);
         return Ok(());
     }
-    program.context.set_values(values);
-    derive(&mut program.context, None)?;
 
     let rules = std::mem::take(&mut program.rules);
-    let mut instances = instantiate(program, rules, &program.context);
+    let mut instances = instantiate(program, rules, &program.context, Decider::Host);
     program.rules = instances.rules;
     program.sets = instances.sets;
     refuse_unfit_roles(program, world);

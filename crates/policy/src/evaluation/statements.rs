@@ -42,6 +42,18 @@ pub(super) struct Evaluation<'a> {
     pub unlikely: usize,
 }
 
+/// Whether a statement is `StrictSite = ( on )` for all hosts.
+fn turns_strict_on(stmt: &Stmt) -> bool {
+    let Stmt::Assign(assignment) = stmt else { return false };
+    let [Value::Word(word, _) | Value::Text(word, _)] = assignment.values.as_slice() else {
+        return false;
+    };
+    !assignment.groups
+        && assignment.class.is_any()
+        && assignment.name.eq_ignore_ascii_case(crate::STRICT_SITE.as_bytes())
+        && crate::context::strict_site::switch(word) == Some(true)
+}
+
 impl<'a> Evaluation<'a> {
     pub fn new(
         source: &'a Source,
@@ -64,6 +76,7 @@ impl<'a> Evaluation<'a> {
     }
 
     pub fn run(&mut self, stmts: Vec<Stmt>) {
+        self.program.context.is_strict_below = stmts.iter().any(turns_strict_on);
         for stmt in stmts {
             match stmt {
                 Stmt::Section(section, pos) => self.section(section, pos),
@@ -74,6 +87,7 @@ impl<'a> Evaluation<'a> {
                 Stmt::Access { section, class, parts } => self.access(section, &class, parts),
             }
         }
+        self.program.context.is_strict_below = false;
     }
 
     fn assignment(&mut self, assignment: Assignment) {
@@ -271,6 +285,11 @@ impl<'a> Evaluation<'a> {
                 error.excerpt = Some(source.line(&error.pos));
                 errors.push(error);
             }
+        }
+        if let Some(condition) = rule.conditions().next().filter(|_| self.phase != Phase::Main) {
+            let hint = "values exist only in cfagent.conf and the files that it imports; use a class";
+            let message = "when= cannot be used in this file".into();
+            errors.push(validate::error(source, condition.pos.clone(), message, Some(hint)));
         }
         if !errors.is_empty() {
             return self.refuse(&rule.class, errors);

@@ -60,7 +60,11 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
             class: rule.class.clone(),
             holds: program.context.holds(&rule.class),
             turn: sequence_index(program, rule.section),
-            does: effect.does,
+            does: if rule.is_switched_off() {
+                format!("switched off by {}; otherwise {}", conditions_of(rule), effect.does)
+            } else {
+                effect.does
+            },
             decides: effect.decides,
         };
         found.push((number, rule, mention));
@@ -83,6 +87,11 @@ pub(super) fn explain(program: &Program, path: &BStr) -> Explained {
         facts,
         mentions,
     }
+}
+
+fn conditions_of(rule: &Rule) -> String {
+    let conditions: Vec<_> = rule.conditions().map(|condition| condition.to_string()).collect();
+    conditions.join(" ")
 }
 
 /// If several rules set a property, the last one that runs decides. Removes the property from the other mentions, and returns a
@@ -147,7 +156,12 @@ fn access(program: &Program, path: &BStr) -> Option<String> {
 /// The expanded attributes of a rule, other than those in `omitted`.
 fn attributes(program: &Program, rule: &Rule, omitted: &[&str]) -> String {
     let mut text = String::new();
-    for attr in rule.attrs.0.iter().filter(|attr| !omitted.contains(&attr.name)) {
+    for attr in rule
+        .attrs
+        .0
+        .iter()
+        .filter(|attr| !omitted.contains(&attr.name) && attr.name != crate::WHEN)
+    {
         let value = program.context.expand(attr.value.as_bstr());
         text.push_str(&format!(" {}={value}", attr.name));
     }

@@ -5,13 +5,28 @@ use std::path::Path;
 
 use crate::canonify;
 
-/// The sorted classes of the distribution. `root` is the directory with the files of the system, usually `/`.
-pub fn classes(root: &Path) -> Vec<String> {
+/// The variable with the name of the release, such as `bookworm`.
+pub const CODENAME: &str = "dsau_codename";
+
+fn release_of(root: &Path) -> Vec<(String, String)> {
     let text = ["etc/os-release", "usr/lib/os-release"]
         .iter()
         .find_map(|file| std::fs::read_to_string(root.join(file)).ok())
         .unwrap_or_default();
-    let release = os_release(&text);
+    os_release(&text)
+}
+
+/// `None` for a system whose releases have no names.
+pub fn codename(root: &Path) -> Option<String> {
+    let (_, name) = release_of(root)
+        .into_iter()
+        .find(|(key, _)| key == "VERSION_CODENAME")?;
+    (!name.is_empty()).then_some(name)
+}
+
+/// The sorted classes of the distribution. `root` is the directory with the files of the system, usually `/`.
+pub fn classes(root: &Path) -> Vec<String> {
+    let release = release_of(root);
     let mut out = from_os_release(|key| release.iter().find(|(k, _)| k == key).map(|(_, v)| v.clone()));
     // On Debian, os-release has only the major version. This file has the minor one too, or a code name such as `trixie/sid`.
     // Ubuntu has the file too, but is no release of Debian, whatever the file says.

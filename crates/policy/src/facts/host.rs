@@ -45,6 +45,8 @@ pub struct HostFacts {
     pub machine: String,
     /// Classes of the distribution.
     pub distribution: Vec<String>,
+    /// `bookworm`
+    pub codename: Option<String>,
     /// The addresses of the interfaces that are up, without loopback interfaces.
     pub interfaces: Vec<Interface>,
     /// The names that the master has given this host. On a strict site they take the place of `short` and `full` in classes and variables.
@@ -107,6 +109,7 @@ impl HostFacts {
     pub fn of_system() -> Self {
         let mut host = HostFacts {
             distribution: distribution::classes(Path::new("/")),
+            codename: distribution::codename(Path::new("/")),
             ..HostFacts::default()
         };
         if let Ok(kernel) = uname() {
@@ -150,6 +153,7 @@ impl HostFacts {
                 super::ROLES_CLASS,
                 super::RELEASES_CLASS,
                 super::DATABASES_CLASS,
+                super::WHEN_CLASS,
             ]
             .map(String::from),
         );
@@ -213,6 +217,7 @@ impl HostFacts {
             ("domain".into(), self.domain().to_ascii_lowercase()),
             ("version".into(), LANGUAGE_VERSION.into()),
         ];
+        out.extend(self.codename.clone().map(|name| (distribution::CODENAME.into(), name)));
 
         let mut seen_interfaces: Vec<&str> = Vec::new();
         for interface in &self.interfaces {

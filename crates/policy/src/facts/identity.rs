@@ -23,6 +23,8 @@ pub struct Identity {
     pub addresses: Vec<IpAddr>,
     /// The roles that the host may have. The host fetches their rules and defaults with its policy.
     pub roles: Vec<String>,
+    /// The policy has ranges in its groups, and the master expands them.
+    pub expands_ranges: bool,
 }
 
 impl Identity {
@@ -50,6 +52,7 @@ impl Identity {
                 "class" => identity.classes.push(value.into()),
                 "address" => identity.addresses.extend(value.parse::<IpAddr>()),
                 "role" => identity.roles.push(value.into()),
+                "ranges" => identity.expands_ranges = value == "on",
                 _ => {}
             }
         }
@@ -109,6 +112,9 @@ impl std::fmt::Display for Identity {
         self.aliases.iter().try_for_each(|alias| writeln!(f, "alias {alias}"))?;
         self.classes.iter().try_for_each(|class| writeln!(f, "class {class}"))?;
         self.roles.iter().try_for_each(|role| writeln!(f, "role {role}"))?;
+        if self.expands_ranges {
+            writeln!(f, "ranges on")?;
+        }
         self.addresses
             .iter()
             .try_for_each(|address| writeln!(f, "address {address}"))

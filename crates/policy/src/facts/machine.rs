@@ -207,10 +207,10 @@ impl World for Machine {
     }
 
     fn run(&mut self, command: &BStr, shell: bool) -> io::Result<CommandOutput> {
-        collect(
-            Argv::from_line(command, shell),
-            self.library_path().into_iter().collect(),
-        )
+        let mut line = Command::from_line(command, shell);
+        // A subshell has always been allowed here, with the `PATH` of the agent.
+        line.has_fixed_path &= !command.starts_with(b"(");
+        collect(line, self.library_path().into_iter().collect())
     }
 
     fn lstat(&self, path: &BStr) -> Option<FileFacts> {
@@ -285,7 +285,7 @@ impl World for Machine {
         argv.extend(process::split(args));
         let mut env: Vec<_> = self.library_path().into_iter().collect();
         env.push(("CFALLCLASSES".into(), classes.to_os_str_lossy().into_owned()));
-        Some(collect(Argv::Direct(argv), env))
+        Some(collect(Command::new(Argv::Direct(argv)), env))
     }
 
     fn read_tcp(&mut self, host: &BStr, port: u16, send: &BStr, limit: usize) -> io::Result<Vec<u8>> {
@@ -350,13 +350,13 @@ fn path_bytes(path: &Path) -> BString {
 }
 
 /// Runs a command and returns up to [`OUTPUT_LIMIT`] bytes of its output.
-fn collect(argv: Argv, env: Vec<(OsString, OsString)>) -> io::Result<CommandOutput> {
+fn collect(command: Command, env: Vec<(OsString, OsString)>) -> io::Result<CommandOutput> {
     let command = Command {
         timeout: Some(COMMAND_TIMEOUT),
         env,
         // One more than fits, so that a longer line is noticed.
         line_limit: OUTPUT_LIMIT + 1,
-        ..Command::new(argv)
+        ..command
     };
     let mut text = BString::default();
     let mut cut = false;

@@ -23,10 +23,11 @@ mod rank;
 pub(crate) mod world;
 
 pub use crate::classes::hard_classes::{
-    DATABASES_CLASS, HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS,
+    DATABASES_CLASS, HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS, WHEN_CLASS,
 };
 pub use capacity::{CAPACITY_NAMES, may_explain};
 pub use clock::now;
+pub use distribution::CODENAME;
 pub use host::{HostFacts, Interface};
 pub use identity::{IDENTITY_FILE, Identity};
 pub use machine::Machine;

@@ -43,6 +43,11 @@ pub trait World {
         true
     }
 
+    /// False if the values are added after the policy is read, as in the check of a site.
+    fn has_values(&self) -> bool {
+        true
+    }
+
     /// Reads a policy file and returns its path and content. A name that begins with neither `.` nor `/` is looked up
     /// in the inputs directory (`CFINPUTS`).
     fn read_policy(&mut self, name: &BStr) -> io::Result<(PathBuf, Vec<u8>)>;
@@ -66,7 +71,7 @@ pub trait World {
 
     fn env(&self, name: &BStr) -> Option<BString>;
 
-    /// Runs a command. Without a shell it must be an absolute path; it is split at blanks outside quotes.
+    /// Runs a command. Without a shell it is split at blanks outside quotes.
     fn run(&mut self, command: &BStr, shell: bool) -> io::Result<CommandOutput>;
 
     fn lstat(&self, path: &BStr) -> Option<FileFacts>;

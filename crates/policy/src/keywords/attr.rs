@@ -123,6 +123,7 @@ pub(crate) static NAMES: &[&str] = &[
     "sharedfile",
     "database",
     "buildinput",
+    "when",
 ];
 
 static COMMON: &[&str] = &[
@@ -133,6 +134,7 @@ static COMMON: &[&str] = &[
     "audit",
     "ifelapsed",
     "expireafter",
+    "when",
 ];
 
 /// The attributes of a section without the common ones. `None` for a section without attributes.
@@ -324,7 +326,10 @@ pub(crate) fn find(section: Section, written: &[u8]) -> AttrLookup {
 }
 
 fn is_allowed(section: Section, name: &str) -> bool {
-    allowed(section).is_some_and(|names| names.contains(&name) || (common(section) && COMMON.contains(&name)))
+    match allowed(section) {
+        Some(names) => names.contains(&name) || (common(section) && COMMON.contains(&name)),
+        None => section == Section::EditFiles && name == "when",
+    }
 }
 
 fn common(section: Section) -> bool {
@@ -345,9 +350,38 @@ pub(crate) fn hint(section: Section, written: &[u8]) -> Option<String> {
         b"deadlinks" => return Some("use 'nofile=' instead".into()),
         b"log" => return Some("use 'syslog=' instead".into()),
         b"secure" => return Some("no such attribute; did you mean 'encrypt='?".into()),
-        _ => {}
+        lower => {
+            if let Some(hint) = hint_for_ansible(section, lower) {
+                return Some(hint.into());
+            }
+        }
     }
     let names = names(section);
     did_you_mean(written, names.iter().copied())
         .or_else(|| (!names.is_empty()).then(|| format!("{}: takes {}", section.name(), names.join(" "))))
+}
+
+/// What to write instead of a keyword or parameter of Ansible.
+fn hint_for_ansible(section: Section, name: &[u8]) -> Option<&'static str> {
+    Some(match (name, section) {
+        (b"src" | b"path" | b"name" | b"cmd", _) => "write it first and without a name, as the object of the rule",
+        (b"content", _) => "put the text into a golden file or a template",
+        (b"creates", _) => "write unless=\"test -e PATH\"",
+        (b"removes", _) => "write unless=\"test ! -e PATH\"",
+        (b"become" | b"become_user" | b"user", _) => "rules run as root; a command takes owner=USER",
+        (b"notify", _) => "give the service watch=PATH, or write define=CLASS and put a command under that class",
+        (b"register" | b"changed_when", _) => "define=CLASS and elsedefine=CLASS tell other rules the result",
+        (b"ignore_errors" | b"failed_when", _) => "end the command with '|| true'",
+        (b"loop" | b"with_items" | b"with_dict", _) => "a reference to a list, such as $(ports), repeats the rule",
+        (b"if" | b"onlyif" | b"ifvarclass", _) => "write when=VALUE, or put the rule under a class",
+        (b"update_cache" | b"cache_valid_time", _) => "remove it; the lists of packages are refreshed when needed",
+        (b"daemon_reload", _) => "remove it; systemd is reloaded when a unit file changes",
+        (b"remote_src", _) => "a copy without server= has a source on the host",
+        (b"state", Section::Packages) => "write action=install or action=remove",
+        (b"state", Section::Files | Section::Directories | Section::Copy) => {
+            "the section says what is done: directories: creates, links: links, and tidy: removes"
+        }
+        (b"environment" | b"env", Section::ShellCommands) => "write \"NAME=value COMMAND\"",
+        _ => return None,
+    })
 }

@@ -145,6 +145,7 @@ pub(crate) static BOUND: &[&str] = &[
 pub(crate) static FACTS: &[&str] = &[
     "arch",
     "ostype",
+    "dsau_codename",
     "class",
     "binserver",
     "date",

@@ -15,7 +15,11 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     let context = &lint.program.context;
     // The rules of each account, without those that only warn and so change nothing.
     let mut accounts: BTreeMap<BString, Vec<AccountRule<'_>>> = BTreeMap::new();
-    for rule in lint.program.rules.iter().filter(|rule| rule.section == Section::Users) {
+    for rule in lint
+        .program
+        .section(Section::Users)
+        .filter(|rule| !rule.has_conditions())
+    {
         let account = AccountRule { rule, context };
         if !account.is("action", "warn") {
             for name in context.iterate(rule.promiser.as_bstr()) {

@@ -22,6 +22,7 @@
 //! | `surprises` | a group that is also a host, a URL that is a list |
 //! | `tokens` | tokens of a template without a value |
 //! | `attributes` | values that an attribute does not have, filters that do not exist |
+//! | `habits` | forms that mean something else in other tools |
 //! | `audit` | whether the values of a site and their uses fit |
 //! | `file_classes` | values and golden files of a class that no host has |
 //! | `golden_files` | the tree of golden files, `master_files` |
@@ -34,6 +35,7 @@ mod classes;
 mod dangers;
 mod file_classes;
 pub(crate) mod golden_files;
+mod habits;
 mod known_classes;
 mod members;
 mod missing_action;
@@ -56,6 +58,7 @@ pub use file_classes::value_classes;
 pub use golden_files::{
     GoldenFile, LINTED_BYTES, golden_files, may_have_finding, may_have_stray_text, uncopied_golden_files,
 };
+pub use habits::{habits, rejected_form};
 pub use references::stray_text;
 
 use crate::program::definers::Definers;
@@ -80,6 +83,11 @@ struct Lint<'a> {
 pub trait SiteNames {
     /// Some host has a value of this name.
     fn has_value(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// Some file of values has this dotted name, or a role declares it.
+    fn declares_value(&self, _name: &str) -> bool {
         false
     }
 
@@ -141,7 +149,9 @@ fn host_classes(hosts: &[String]) -> BTreeSet<BString> {
 /// `hosts` are the managed hosts, as far as they are known. The program must have been read with [`crate::Options::keep_text`].
 /// Findings are in text order.
 pub fn lint(program: &Program, hosts: &[String]) -> Vec<Finding> {
-    lint_in_site(program, hosts, &NoSite)
+    let mut findings = lint_in_site(program, hosts, &NoSite);
+    findings.extend(habits(program, hosts, &NoSite));
+    findings
 }
 
 /// As [`lint`], where the rest of the site is known.

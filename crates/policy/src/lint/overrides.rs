@@ -31,7 +31,8 @@ struct DesiredState<'a> {
 pub(super) fn check(lint: &mut Lint<'_>) {
     let program = lint.program;
     let mut states: HashMap<BString, Vec<DesiredState<'_>>> = HashMap::new();
-    for rule in &program.rules {
+    // Only the values of a host tell whether rules with `when=` are active together.
+    for rule in program.rules.iter().filter(|rule| !rule.has_conditions()) {
         for (object, state) in desired_states(lint, rule) {
             let known = states.entry(object).or_default();
             if known.len() < MAX_RULES {

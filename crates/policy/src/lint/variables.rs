@@ -82,7 +82,7 @@ fn unset(lint: &mut Lint<'_>, set: &BTreeMap<BString, Pos>) {
 
     let sees_all_assignments = lint.is_whole_policy && !lint.definers.open;
     let mut found: BTreeMap<BString, UnsetVariable> = BTreeMap::new();
-    uses::texts(program, &mut |used| {
+    uses::unconditional_texts(program, &mut |used| {
         for reference in references(used.text) {
             if may_be_set(&reference) {
                 continue;

@@ -66,6 +66,9 @@ impl Statement {
     fn of_rule(rule: &Rule, guards: &[Guard]) -> Statement {
         let mut statement = Statement::new(&rule.pos.file, guards);
         rule_texts(rule, &mut |used| statement.add_text(used.text));
+        for condition in rule.conditions() {
+            statement.names.extend(words(condition.name));
+        }
         let rule = rule.clone().without_positions();
         statement.text += &format!("{:?} {:?} {:?}", rule.section, rule.attrs, rule.body);
         statement

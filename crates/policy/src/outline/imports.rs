@@ -28,6 +28,11 @@ pub trait PolicyFiles {
     fn roles(&mut self) -> BTreeSet<String> {
         BTreeSet::new()
     }
+
+    /// False for a revision of a version that knew no ranges in groups. They named no host then, so they must give none its files now.
+    fn may_have_ranges(&mut self) -> bool {
+        true
+    }
 }
 
 /// An import whose file the master cannot read.
@@ -200,6 +205,7 @@ impl Outline {
                     }
                     // Only hosts evaluate the classes of a role, so just the name is kept.
                     Stmt::Assign(assignment) if assignment.groups && import.role.is_some() => {
+                        outline.ranges.add_line(&assignment);
                         Arc::make_mut(&mut outline.role_classes).insert(assignment.name);
                     }
                     Stmt::Assign(assignment) => outline.add(guards_under(&assignment.class), assignment),
@@ -211,6 +217,7 @@ impl Outline {
                 }
             }
         }
+        outline.find_ranges(files);
         outline.index_members();
         outline
     }

@@ -11,6 +11,7 @@ use bstr::{BStr, BString, ByteSlice};
 use super::Outline;
 use super::memberships::GroupNames;
 use crate::canonify;
+use crate::classes::members::{members, written_members};
 use crate::syntax::ast::{Stmt, Value};
 use crate::syntax::look_alikes;
 use crate::syntax::parse::{ClassCache, parse};
@@ -31,11 +32,6 @@ pub(super) fn first_class(name: &[u8]) -> BString {
 
 fn is_name_byte(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_-.".contains(byte)
-}
-
-/// Splits a word such as `web1,web2` into its members, because people write lists with commas.
-fn members_of(word: &BString) -> impl Iterator<Item = &[u8]> {
-    word.split_str(",").filter(|member| !member.is_empty())
 }
 
 impl MemberIndex {
@@ -95,13 +91,15 @@ impl Outline {
 
     /// Builds the [`MemberIndex`], and fills in the fields of each line that describe its members.
     pub(super) fn index_members(&mut self) {
-        // Number the groups, and split words such as `a,b` into single members.
+        // Number the groups, and split words such as `a,b` and `a[1-3]` into single members.
         let mut names = GroupNames::default();
+        let expands_ranges = self.has_ranges();
         for group in &mut self.groups {
             group.number = names.add(&group.assignment.name);
             let split = |value| match value {
-                Value::Word(word, pos) => members_of(&word)
-                    .map(|one| Value::Word(one.into(), pos.clone()))
+                Value::Word(word, pos) => members(&word, expands_ranges)
+                    .into_iter()
+                    .map(|one| Value::Word(one, pos.clone()))
                     .collect(),
                 other => vec![other],
             };
@@ -167,7 +165,7 @@ impl Outline {
 
         // A name with a final dot may be an error, so it must stay in the text for the caller to report.
         let is_plain = |member: &[u8]| self.index.is_host_name(member) && !member.ends_with(b".");
-        let is_name = |value: &Value| matches!(value, Value::Word(word, _) if members_of(word).all(is_plain));
+        let is_name = |value: &Value| matches!(value, Value::Word(word, _) if written_members(word).all(is_plain));
 
         // For each line of the file, from 0, the columns of the names that can be dropped. The first member of an assignment stays.
         let mut spare = HashMap::<usize, Vec<std::ops::Range<usize>>>::new();

@@ -6,10 +6,12 @@
 //! A constant is a variable that is assigned one text without any guard.
 
 mod classes;
+mod commands;
 mod dependencies;
 mod imports;
 mod members;
 mod memberships;
+mod ranges;
 mod rules;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -52,6 +54,7 @@ pub struct Outline {
     /// In the order of evaluation.
     groups: Vec<Group>,
     index: members::MemberIndex,
+    ranges: ranges::Ranges,
     constants: Context,
     unread: Vec<UnreadImport>,
     /// The names in [`PUBLIC_DIRECTORIES`].

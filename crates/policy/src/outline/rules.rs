@@ -14,7 +14,7 @@ use crate::{Rule, Section, variables_in};
 const MAX_DEPTH: usize = 8;
 
 impl Outline {
-    /// The rules of `copy:`, `services:`, `packages:` and `users:` that a host has (`Yes`) or may have (`Unknown`).
+    /// The rules of `copy:`, `services:`, `packages:` and `users:` that a host has (`Yes`) or may have (`Unknown`) by its classes.
     pub fn rules_of<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = (&'a Rule, Membership)> {
         self.all_rules
             .iter()
@@ -35,7 +35,7 @@ impl Outline {
 
     /// Whether a host has each of [`Outline::all_rules`].
     pub fn memberships_of_rules<'a>(&'a self, host: &'a HostClasses<'_>) -> impl Iterator<Item = Membership> {
-        self.all_rules.iter().map(|(_, guards)| host.passes_all(guards))
+        self.all_rules.iter().map(|(rule, guards)| host.has_rule(rule, guards))
     }
 
     /// Whether a host may read a file in which a rule has this attribute, whatever the class of that rule.
@@ -48,7 +48,7 @@ impl Outline {
         self.reads_rule(host, |rule| rule.section == section)
     }
 
-    fn reads_rule(&self, host: &HostClasses<'_>, is_wanted: impl Fn(&Rule) -> bool) -> bool {
+    pub(super) fn reads_rule(&self, host: &HostClasses<'_>, is_wanted: impl Fn(&Rule) -> bool) -> bool {
         self.all_rules.iter().any(|(rule, guards)| {
             // Only the guards of the imports count, so drop the last guard, which is the rule's own class. The class `any` has no guard.
             let imports = if rule.class.is_any() {
@@ -139,6 +139,14 @@ impl Outline {
 }
 
 impl HostClasses<'_> {
+    /// An outline has no values, so it cannot decide `when=`.
+    fn has_rule(&self, rule: &Rule, guards: &[Guard]) -> Membership {
+        match self.passes_all(guards) {
+            Membership::Yes if rule.has_conditions() => Membership::Unknown,
+            membership => membership,
+        }
+    }
+
     /// Whether the host meets all these conditions: `No` if it fails any, or else `Unknown` if any is unknown, or else `Yes`.
     pub(super) fn passes_all(&self, guards: &[Guard]) -> Membership {
         guards

@@ -27,6 +27,14 @@ pub(crate) struct Used<'a> {
 
 /// Calls `look` for each text of a program that may contain references.
 pub(crate) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
+    unconditional_texts(program, look);
+    for rule in program.rules.iter().filter(|rule| rule.has_conditions()) {
+        rule_texts(rule, look);
+    }
+}
+
+/// As [`texts`], without the rules with `when=`, which need their values only where they apply.
+pub(crate) fn unconditional_texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
     for assignment in program.assignments() {
         assignment_texts(assignment, look);
     }
@@ -39,7 +47,7 @@ pub(crate) fn texts<'a>(program: &'a Program, look: &mut dyn FnMut(Used<'a>)) {
         });
     }
 
-    for rule in &program.rules {
+    for rule in program.rules.iter().filter(|rule| !rule.has_conditions()) {
         rule_texts(rule, look);
     }
 }
@@ -57,9 +65,7 @@ pub(crate) fn assignment_texts<'a>(assignment: &'a Assignment, look: &mut dyn Fn
         }
 
         for call in value.calls() {
-            let name = call.name.to_ascii_lowercase();
-            let runs_command = name.starts_with(b"exec") || name.starts_with(b"returnszero");
-            visit(&call.whole, &call.pos, runs_command);
+            visit(&call.whole, &call.pos, call.runs_command());
         }
     }
 }

@@ -31,7 +31,9 @@ pub(crate) struct Choice<'v> {
 pub(crate) enum Stop<'v> {
     /// The reference passes through a list or table, one of whose elements must be chosen first.
     Choose(Vec<Choice<'v>>),
-    /// A message and a hint.
+    /// A part of the name does not exist: a message and a hint.
+    Unset(String, Option<String>),
+    /// Any other error, with its hint.
     Error(String, Option<String>),
 }
 
@@ -45,6 +47,15 @@ pub(crate) enum Found<'v> {
     Text(String),
     /// The dotted name of a secret, and its text unless it is still encrypted.
     Secret(String, Option<&'v Secret>),
+}
+
+/// The value at the end of a reference.
+pub(crate) struct Named<'v> {
+    pub node: &'v Node,
+    /// The last part of its name that is no index.
+    name: String,
+    /// Its dotted name.
+    pub path: String,
 }
 
 /// A part of a name.
@@ -128,6 +139,14 @@ pub(crate) struct Resolver<'v, 'c> {
 impl<'v> Resolver<'v, '_> {
     /// Looks up a reference, given with its `$` and its brackets. Returns `None` if the reference is not to a value.
     pub fn find(&self, reference: &[u8]) -> Result<Option<Found<'v>>, Stop<'v>> {
+        match self.named(reference)? {
+            Some(Named { node, name, path }) => self.text_of(node, &name, path).map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The value that a reference names. `None` if the reference is not to a value.
+    pub fn named(&self, reference: &[u8]) -> Result<Option<Named<'v>>, Stop<'v>> {
         let mut name = top_name(reference).to_string();
         let Some(mut node) = self.context.values().root.get(&name) else {
             return Ok(None);
@@ -136,6 +155,11 @@ impl<'v> Resolver<'v, '_> {
         // Walk down the parts. `path` is the dotted name of `node`, and `name` its last part that is no index.
         let mut path = name.clone();
         for segment in segments(&reference[2..reference.len() - 1]).iter().skip(1) {
+            // Only the host knows what is in the result of this formula.
+            if matches!(node.kind, Kind::Derived(_)) {
+                break;
+            }
+
             let key = self.name(segment.text)?;
             // A record is an element that is a table itself. Its keys are its fields.
             let has_only_records =
@@ -165,7 +189,7 @@ impl<'v> Resolver<'v, '_> {
             {
                 let similar = did_you_mean(key.as_bytes(), table.keys().map(String::as_str));
                 let name = format!("{path}.{key}");
-                return Err(Stop::Error(
+                return Err(Stop::Unset(
                     format!("{name} is not set"),
                     similar.or(Some(required_value(&name))),
                 ));
@@ -188,7 +212,7 @@ impl<'v> Resolver<'v, '_> {
             name = if segment.is_index { name } else { key };
         }
 
-        self.text_of(node, &name, path).map(Some)
+        Ok(Some(Named { node, name, path }))
     }
 
     /// The text of the node at the end of a reference. A table stands for its chosen key, and a list for its chosen element.
@@ -267,12 +291,13 @@ fn member<'v>(node: &'v Node, key: &str, path: &str) -> Result<&'v Node, Stop<'v
     };
     found.ok_or_else(|| {
         let hint = table.and_then(|table| did_you_mean(key.as_bytes(), table.keys().map(String::as_str)));
-        Stop::Error(format!("{path} ({}) has no member '{key}'", node.place()), hint)
+        Stop::Unset(format!("{path} ({}) has no member '{key}'", node.place()), hint)
     })
 }
 
 impl Program {
-    /// The first part of the name in each reference, with the class and place of its statement.
+    /// The first part of the name in each reference, with the class and place of its statement. Rules with `when=` are left out, because
+    /// they need their values only where they apply.
     pub fn referenced_names<'p>(&'p self) -> Vec<(&'p str, &'p ClassExpr, &'p Pos)> {
         let mut all = Vec::new();
         let mut add = |class: &'p ClassExpr, used: Used<'p>| {
@@ -281,7 +306,7 @@ impl Program {
         for assignment in self.text.iter().flat_map(|text| &text.assignments) {
             uses::assignment_texts(assignment, &mut |used| add(&assignment.class, used));
         }
-        for rule in &self.rules {
+        for rule in self.rules.iter().filter(|rule| !rule.has_conditions()) {
             uses::rule_texts(rule, &mut |used| add(&rule.class, used));
         }
         all

@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use bstr::{BString, ByteSlice};
 
+use super::condition::Decider;
 use super::reference::{Resolver, Stop, pieces, top_name};
 use crate::program::element_set::ElementSet;
 use crate::program::uses;
 use crate::values::origin::Origin;
-use crate::{Attr, Attrs, Context, PolicyError, Program, Rule, validate};
+use crate::{Attr, Attrs, ClassExpr, Context, PolicyError, Program, Rule, validate};
 
 /// How deep variables may be nested in the texts of other variables.
 const MAX_DEPTH: usize = 32;
@@ -32,20 +33,20 @@ pub struct Instances {
 }
 
 /// Applies the values of `context` to rules of a program.
-pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> Instances {
+pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context, decider: Decider<'_>) -> Instances {
     let mut all = Instances {
         errors: misuses(program, context),
         ..Instances::default()
     };
     for rule in rules {
-        let mut has_values = false;
+        let mut has_values = rule.has_conditions();
         uses::rule_texts(&rule, &mut |used| has_values |= names_value(used.text, context, 0));
         if !has_values {
             all.rules.push(rule);
             continue;
         }
 
-        let (instances, is_set) = repeater::repeat(&rule, context);
+        let (instances, is_set) = repeater::repeat(&rule, context, decider);
         match instances.and_then(|instances| checked(instances, context)) {
             Ok(instances) => {
                 // The set takes over these four attributes from the rule, but only if they refer to no value, and so are the same for
@@ -62,6 +63,9 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
                         pos: rule.pos.clone(),
                     });
                 }
+                if instances.is_empty() && rule.has_conditions() {
+                    all.rules.push(switched_off(rule));
+                }
                 all.rules.extend(instances);
             }
             Err(error) => {
@@ -75,6 +79,19 @@ pub fn instantiate(program: &Program, rules: Vec<Rule>, context: &Context) -> In
         }
     }
     all
+}
+
+/// A rule that does not apply stays in the program, so that `--explain` can name it and its former files can be removed.
+fn switched_off(rule: Rule) -> Rule {
+    let origin = Origin {
+        is_switched_off: true,
+        ..Origin::default()
+    };
+    Rule {
+        class: ClassExpr::never(),
+        origin: Some(Arc::new(origin)),
+        ..rule
+    }
 }
 
 /// Validates the instances of a rule, and refuses two elements with the same destination.
@@ -112,7 +129,8 @@ fn misuses(program: &Program, context: &Context) -> Vec<PolicyError> {
         .iter()
         .filter(|(reference, _)| names_value(reference, context, 0))
         .map(|(reference, pos)| {
-            let hint = "classes, imports, functions and settings are evaluated first; use it in a rule or a template";
+            let hint = "classes, imports, functions and settings are evaluated first; use it in a rule or a template, or make a \
+                        rule depend on it with when=";
             PolicyError::new(pos, format!("{reference} is a value, which is not known yet"))
                 .with_hint(Some(hint.into()))
         });

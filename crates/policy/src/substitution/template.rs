@@ -16,6 +16,9 @@ use dsau_base::template::{Data, GoldenTemplate, TemplateError, UNKNOWN_TEXT, dec
 /// The end of the name of a template.
 pub const TEMPLATE_SUFFIX: &[u8] = b".cftemplate";
 
+/// In a check, this stands for a secret.
+pub const SECRET_PLACEHOLDER: &str = "<secret>";
+
 /// What a host gives to its templates.
 #[derive(Clone, Copy)]
 pub struct TemplateInput<'a> {
@@ -45,15 +48,19 @@ fn has_element(table: &Node, name: &str, element: &Node) -> bool {
 
 impl TemplateInput<'_> {
     pub fn render(&self, template: &GoldenTemplate) -> Result<Rendering, TemplateError> {
+        if self.context.has_outdated_values && self.context.site_rules().holds_templates {
+            return Err(template.error("not rendered, because the current policy or its values have errors".into()));
+        }
+
         let render = |data: &Data| template.render(data);
         let data = self.data(template)?;
         let content = render(&data)?;
 
         // A table may have a secret that the template does not use. So render again with every secret altered: the content counts as
-        // secret only if that changes it.
+        // secret only if that changes it. The suffix is one that no helper removes by accident.
         let altered = self
             .data_with(template, &|secret| {
-                format!("{}-", secret.map_or("", |secret| &secret.0))
+                format!("{}-Zq7", secret.map_or("", |secret| &secret.0))
             })
             .map_err(|why| template.error(why))?;
         let is_secret = altered != data && render(&altered).ok().as_ref() != Some(&content);
@@ -62,7 +69,9 @@ impl TemplateInput<'_> {
 
     /// The data that the template sees on this host. Hosts with equal data get equal files.
     pub fn data(&self, template: &GoldenTemplate) -> Result<Data, TemplateError> {
-        let data = self.data_with(template, &|secret| secret.map_or("<secret>", |secret| &secret.0).into());
+        let data = self.data_with(template, &|secret| {
+            secret.map_or(SECRET_PLACEHOLDER, |secret| &secret.0).into()
+        });
         data.map_err(|why| template.error(why))
     }
 
@@ -197,7 +206,7 @@ impl TemplateInput<'_> {
             choices: &[],
         };
         let failed = |stop| match stop {
-            Stop::Error(message, _) => format!("{name}: {message}"),
+            Stop::Unset(message, _) | Stop::Error(message, _) => format!("{name}: {message}"),
             Stop::Choose(_) => format!("the variable {name} refers to a list; use the list itself"),
         };
 

@@ -128,3 +128,11 @@ pub(crate) struct Call {
     pub args: Vec<BString>,
     pub pos: Pos,
 }
+
+impl Call {
+    /// Whether its argument is a command line.
+    pub fn runs_command(&self) -> bool {
+        let name = self.name.to_ascii_lowercase();
+        name.starts_with(b"exec") || name.starts_with(b"returnszero")
+    }
+}

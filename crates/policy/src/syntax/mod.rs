@@ -14,6 +14,7 @@
 
 pub(crate) mod ast;
 pub(crate) mod call;
+pub(crate) mod condition;
 pub(crate) mod lexer;
 pub(crate) mod look_alikes;
 pub(crate) mod parse;

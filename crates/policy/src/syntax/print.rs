@@ -96,6 +96,9 @@ fn braces(rule: &Rule, out: &mut Vec<u8>) -> Option<()> {
     out.push(b'\n');
     match &rule.body {
         Body::Edit(commands) if rule.section == Section::EditFiles => {
+            for Attr { name, value, .. } in &rule.attrs.0 {
+                put(out, &[b"    ", name.as_bytes(), b"=", &attribute(value)?, b"\n"]);
+            }
             for command in commands {
                 put(out, &[b"    ", command.name.as_bytes()]);
                 let (_, takes_argument) = edit::find(command.name.as_bytes())?;

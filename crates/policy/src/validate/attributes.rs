@@ -2,7 +2,7 @@
 
 use bstr::{BStr, ByteSlice};
 
-use crate::{Attr, Section};
+use crate::{Attr, Context, Section};
 use dsau_base::text::{DiagnosticKind, did_you_mean};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ fn keyword(attr: &Attr, value: &BStr, words: &[&str]) -> Result<(), ValueError> 
 }
 
 /// Checks the expanded value of an attribute.
-pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(), ValueError> {
+pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr, context: &Context) -> Result<(), ValueError> {
     let lower = value.to_ascii_lowercase();
     // `check(condition, message)` fails with the message unless the condition holds.
     let check = |fine: bool, message: String| if fine { Ok(()) } else { Err(message.into()) };
@@ -135,7 +135,13 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             format!("Unknown package manager: {value} ({})", PACKAGE_MANAGERS.join(", "))
         }),
         "state" if section == Section::Users => keyword(attr, value, &["present", "locked", "absent"]),
-        "state" => keyword(attr, value, &["running", "stopped"]),
+        "state" => keyword(attr, value, &["running", "stopped"]).map_err(|error| match lower.as_slice() {
+            b"restarted" | b"reloaded" => ValueError {
+                hint: Some("a service loads its files when they change: write watch=PATH".into()),
+                ..error
+            },
+            _ => error,
+        }),
         "onchange" => keyword(attr, value, &["reload", "restart"]),
         "uid" | "settle" | "healthtimeout" => check(
             number(value).is_some_and(|number| number < u64::from(u32::MAX)),
@@ -156,6 +162,12 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr) -> Result<(
             message: "password= must be a password hash".into(),
             hint: Some("create one with 'openssl passwd -6'".into()),
         }),
+        "unless" | "validate" | "health" | "drain" | "undrain" if context.rules_for_reading().has_shell_commands => {
+            check(
+                context.is_command(value),
+                format!("{}= must be a command: {value}", attr.name),
+            )
+        }
         "unless" => check(
             value.starts_with(b"/") || value.starts_with(b"! /"),
             format!("unless= must begin with an absolute path: {value}"),

@@ -8,6 +8,7 @@ mod undefined;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::syntax::condition::{self, WHEN};
 use crate::{Body, Context, PolicyError, Pos, Rule, Section};
 
 pub use attributes::is_password_hash;
@@ -20,10 +21,16 @@ pub(crate) fn rule(rule: &Rule, context: &Context) -> Vec<PolicyError> {
     let mut errors = Vec::new();
     unclosed(rule, &mut |pos, message, hint| errors.push(error(pos, message, hint)));
     for attr in &rule.attrs.0 {
+        if attr.name == WHEN && !condition::is_valid(&attr.value) {
+            let hint = "write when=NAME or when=!NAME, repeat it for 'and', and derive a value for a comparison: \
+                        is_big = { dsau_derive = \"{{gt size 9}}\" }";
+            let message = format!("when= takes the name of a value: {}", attr.value);
+            errors.push(error(attr.pos.clone(), message, Some(hint)));
+        }
         let Some(value) = fully_expanded(context, attr.value.as_ref()) else {
             continue;
         };
-        if let Err(wrong) = attributes::attribute(rule.section, attr, &value) {
+        if let Err(wrong) = attributes::attribute(rule.section, attr, &value, context) {
             errors.push(
                 PolicyError::new(&attr.pos, wrong.message)
                     .with_hint(wrong.hint)
@@ -86,16 +93,19 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
                 );
             }
 
-            let relative = fully_expanded(context, rule.promiser.as_ref()).is_some_and(|text| !text.starts_with(b"/"));
+            // Without quotes, each word of a command would be a command of its own.
+            let is_command = |text: &BStr| text.starts_with(b"/") || (rule.quoted && context.is_command(text));
+            let relative = fully_expanded(context, rule.promiser.as_ref()).is_some_and(|text| !is_command(&text));
             let allowed = rule.attrs.get("noabspath").is_some_and(|attr| is_true(&attr.value));
             // As cfengine 2: a relative command is an error only if its class can become true here.
             if relative && !allowed && context.could_hold(&rule.class) {
                 let text = "scripts or commands must have absolute path names".into();
-                report(
-                    rule.pos.clone(),
-                    text,
-                    Some("noabspath=true searches PATH for the command"),
-                );
+                let hint = if context.rules_for_reading().has_shell_commands && !rule.quoted {
+                    "put the whole command in quotes"
+                } else {
+                    "noabspath=true searches PATH for the command"
+                };
+                report(rule.pos.clone(), text, Some(hint));
             }
         }
         Section::Services if !missing("drain") && (missing("undrain") || missing("health")) => {
@@ -126,7 +136,7 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
                 );
             }
         }
-        Section::Alerts if rule.class.is_any() && !is_return_of_method(rule) => {
+        Section::Alerts if rule.class.is_any() && !is_return_of_method(rule) && !rule.is_conditional() => {
             let text = "Alerts cannot be in class any - probably a mistake".into();
             report(rule.pos.clone(), text, Some("put a class predicate before the alert"));
         }

@@ -312,6 +312,11 @@ impl Layer {
         self.unset.iter().any(|(unset, _)| unset == name)
     }
 
+    /// Whether it has a value with this dotted name.
+    pub fn has(&self, name: &str) -> bool {
+        find(&self.table, name).is_some()
+    }
+
     /// Whether the value of this name is a secret, or contains one.
     pub fn has_secret(&self, name: &str) -> bool {
         self.table.get(name).is_some_and(|node| !node.secrets().is_empty())

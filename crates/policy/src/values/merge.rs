@@ -134,6 +134,36 @@ impl Values {
         found
     }
 
+    /// Warns of each table that overrides a derived value. Tables are merged before any formula is evaluated, so it replaces the result.
+    pub fn replaced_formulas(&self) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (at, (.., derived)) in self.layers.iter().enumerate() {
+            for (keys, formula) in &derived.formulas {
+                let path: Vec<_> = keys.iter().map(String::as_str).collect();
+                let name = path.join(".");
+                let is_unset = || {
+                    self.unset()
+                        .any(|(unset, _)| format!("{name}.").starts_with(&format!("{unset}.")))
+                };
+                let table = self.layers[at + 1..]
+                    .iter()
+                    .filter_map(|(.., layer)| at_path(&layer.table, &path))
+                    .find(|node| matches!(&node.kind, Kind::Table(table) if !table.is_empty()));
+                if let Some(table) = table
+                    && !is_unset()
+                {
+                    let file = &formula.pos.file;
+                    let message = format!("{name} loses the keys that the formula in {file} gives it");
+                    let hint = format!(
+                        "add the key to the table from which it is derived, or confirm the loss with {UNSET} = [\"{name}\"]"
+                    );
+                    found.push(Finding::warning("lost-keys", &table.pos, message, Some(hint)));
+                }
+            }
+        }
+        found
+    }
+
     /// The texts of all secrets, including the derived and the overridden ones.
     pub fn secrets(&self) -> BTreeSet<&str> {
         self.layers

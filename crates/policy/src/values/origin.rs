@@ -16,6 +16,10 @@ pub struct Origin {
     pub secrets: Vec<(String, Option<Secret>)>,
     /// Why the values do not fit the rule. The rule is as it was written, and fails if its class comes to hold.
     pub error: Option<PolicyError>,
+    /// The rule was written with `when=`.
+    pub(crate) had_conditions: bool,
+    /// Its `when=` does not hold. The rule is as it was written, except that its class never holds.
+    pub(crate) is_switched_off: bool,
 }
 
 impl Origin {

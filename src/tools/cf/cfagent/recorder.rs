@@ -56,6 +56,7 @@ impl Recorder {
             knows_role_descriptions: true,
             knows_releases: true,
             knows_databases: true,
+            knows_when: true,
             knows_derived_values: true,
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()

@@ -98,7 +98,7 @@ pub fn failed(error: PushError) -> Fail {
             "restore the records, or start over with 'csync_wizard --enable staging'"
         }
         PushError::Refused(
-            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) | Doubt::LostRole(_),
+            Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) | Doubt::LostRole(_) | Doubt::EmptiedRoles(_),
         ) => "nothing was pushed; use --allow-deletions to confirm",
         PushError::Refused(Doubt::Stopped(change)) if change.cause == StopCause::Rollback => {
             "nothing was pushed; revert or fix the change, name only hosts that still have it, or confirm it with --allow-stopped"
@@ -229,6 +229,11 @@ impl Operator for Terminal<'_> {
             Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) | Doubt::LostRole(_) => {
                 self.options.allow_deletions
             }
+            Doubt::EmptiedRoles(_) if self.options.allow_deletions || !question::can_ask() => {
+                self.tell(Notice::Doubt(doubt));
+                true
+            }
+            Doubt::EmptiedRoles(_) => false,
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Stale { .. } | Doubt::Outdated { .. } => self.options.allow_stale,
             Doubt::Readable(_) => self.options.allow_readable,

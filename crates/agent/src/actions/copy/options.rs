@@ -431,9 +431,9 @@ pub(super) fn is_in_future(entry: &EntryRef<'_>) -> bool {
 /// The command of `validate=`.
 fn validator(query: &Query<'_>, rule: &Job) -> Result<Option<BString>, BadAttr> {
     match query.value(rule, "validate") {
-        Some(command) if !command.starts_with(b"/") || !command.contains_str("%s") => Err(BadAttr(format!(
-            "validate= must begin with an absolute path and contain %s: {command}"
-        ))),
+        Some(command) if !query.current_context().is_command(&command) || !command.contains_str("%s") => Err(BadAttr(
+            format!("validate= must begin with an absolute path and contain %s: {command}"),
+        )),
         command => Ok(command),
     }
 }

@@ -15,7 +15,7 @@ use dsau_base::hosts::{CfrunHosts, HostName};
 use dsau_base::text::wildcard::matches;
 use dsau_policy::data::files_below;
 use dsau_policy::footprint::{may_cover, path_pattern, starred};
-use dsau_policy::{KnownHost, Membership, Outline, PolicyFiles, Section, canonify};
+use dsau_policy::{KnownHost, Membership, Outline, PolicyFiles, Rule, Section, canonify};
 
 /// The largest policy file, as for the agent.
 const MAX_FILE: usize = 32 << 20;
@@ -45,6 +45,11 @@ impl PolicyFiles for Inputs<'_> {
             .roles
             .into_iter()
             .collect()
+    }
+
+    fn may_have_ranges(&mut self) -> bool {
+        let identity = self.planned.identity(self.dir);
+        identity.is_none_or(|identity| identity.expands_ranges)
     }
 
     fn names(&mut self) -> Vec<BString> {
@@ -83,6 +88,17 @@ fn host_name_classes(inputs: &mut Inputs<'_>) -> BTreeSet<BString> {
         .flat_map(|host| [&host.name].into_iter().chain(&host.aliases))
         .flat_map(|name| [canonify(name), canonify(HostName::new(name).short())])
         .collect()
+}
+
+/// Whether `when=` has switched off this rule of the outline, which names its file relative to `inputs`.
+fn is_switched_off(run: &Run<'_>, written: &Rule) -> bool {
+    let name = written.pos.file.trim_start_matches("../");
+    written.has_conditions()
+        && run.query.all_rules().iter().any(|rule| {
+            rule.is_switched_off()
+                && (rule.pos.line, rule.pos.col) == (written.pos.line, written.pos.col)
+                && Path::new(&*rule.pos.file).ends_with(name)
+        })
 }
 
 impl Possible {
@@ -145,6 +161,11 @@ impl Possible {
 
         let mut possible = Possible::default();
         for (rule, applies) in outline.rules_of(&classes) {
+            // Values do not change between the runs of a revision, so this run has decided `when=` for all of them.
+            if is_switched_off(run, rule) {
+                continue;
+            }
+
             let written = rule.destination().unwrap_or(rule.promiser.as_bstr());
             // A stable text expands alike in every run. In any other, the variables that may change stay, and become wildcards.
             let is_stable = outline.is_stable(written, &classes, &is_fixed);

@@ -324,6 +324,8 @@ fn restart(run: &mut Run<'_>, job: &Job, command: &BString) -> Result<bool, Stri
     }
 
     let mut line = Command::new(Argv::from_line(command.as_bstr(), shell));
+    // A shell has always searched the `PATH` of the agent here.
+    line.has_fixed_path = !shell && !command.starts_with(b"/") && run.query.site_rules().has_shell_commands;
     surround(run, job, &mut line)?;
     run.effects
         .report

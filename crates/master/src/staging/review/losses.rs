@@ -51,6 +51,17 @@ impl<'a> Side<'a> {
         }
     }
 
+    /// The roles of a host. `least` is the lowest certainty that counts.
+    pub fn roles_of(&self, host: KnownHost<'_>, least: Membership) -> BTreeSet<&'a str> {
+        let outline = self.site.outline;
+        let address_class = |class: &BStr| self.site.address_class(class);
+        let classes = outline.classes_with(host, &address_class);
+        let roles = outline.roles().iter().map(String::as_str);
+        roles
+            .filter(|role| outline.uses_role(role) && classes.has((*role).into()) >= least)
+            .collect()
+    }
+
     /// The files of keys and of sudo that a host gets, each with its source in the tree. `least` is the lowest certainty that counts.
     fn login_files_of(&self, host: KnownHost<'_>, least: Membership) -> BTreeMap<BString, BString> {
         let outline = self.site.outline;
@@ -136,6 +147,24 @@ pub(super) fn lost_role([old, new]: [&Side<'_>; 2]) -> Option<String> {
         .difference(new.site.outline.roles())
         .find(has_files)
         .cloned()
+}
+
+/// The roles that some of these hosts have for certain, and no longer have.
+pub(super) fn leaving_roles([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut leaving = BTreeMap::<_, BTreeSet<_>>::new();
+    if old.site.outline.roles().is_empty() {
+        return leaving;
+    }
+
+    for host in hosts {
+        let had = old.roles_of(*host, Membership::Yes);
+        if !had.is_empty() {
+            for role in had.difference(&new.roles_of(*host, Membership::Unknown)) {
+                leaving.entry(role.to_string()).or_default().insert(host.name.into());
+            }
+        }
+    }
+    leaving
 }
 
 /// The secrets that stay in use, and that one of these hosts may no longer read.

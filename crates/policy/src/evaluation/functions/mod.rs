@@ -122,7 +122,7 @@ impl Env<'_> {
 
     /// Whether a command exits with 0. False if it cannot be started.
     pub(crate) fn returns_zero(&mut self, command: &BStr, shell: bool) -> Result<bool, String> {
-        absolute(command, shell)?;
+        check_command(command, shell, self.context)?;
         match self.world.run(command, shell) {
             Ok(output) => {
                 if !output.text.is_empty() {
@@ -139,10 +139,10 @@ impl Env<'_> {
     }
 }
 
-/// Requires that a command begins with an absolute path. A command that begins with an unknown reference, such as `$(bin)/ls`, is
+/// Requires that a command begins with an absolute path, unless the site is strict. A command that begins with an unknown reference, such as `$(bin)/ls`, is
 /// checked later. With a shell, the command may also begin with the `(` of a subshell.
-pub(crate) fn absolute(command: &BStr, shell: bool) -> Result<(), String> {
-    if command.starts_with(b"/") || command.starts_with(b"$") || (shell && command.starts_with(b"(")) {
+pub(crate) fn check_command(command: &BStr, shell: bool, context: &Context) -> Result<(), String> {
+    if context.is_command(command) || command.starts_with(b"$") || (shell && command.starts_with(b"(")) {
         return Ok(());
     }
     Err(format!("scripts or commands must have absolute path names: {command}"))

@@ -5,7 +5,7 @@
 
 use bstr::{BString, ByteSlice};
 
-use super::{Env, absolute};
+use super::{Env, check_command};
 use crate::context::arguments::escape_dollars;
 use crate::syntax::ast::Call;
 use dsau_base::text::DiagnosticKind;
@@ -89,7 +89,7 @@ fn element(variable: &BString, keys: &[&BString]) -> BString {
 /// Runs a command. Newlines in its output become blanks; trailing ones are removed.
 fn exec(call: &Call, env: &mut Env, shell: bool) -> Result<BString, String> {
     let command = env.whole(call)?;
-    absolute(command.as_ref(), shell)?;
+    check_command(command.as_ref(), shell, env.context)?;
     match env.world.run(command.as_ref(), shell) {
         Ok(output) => {
             if output.cut {

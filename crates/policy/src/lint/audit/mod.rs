@@ -6,6 +6,7 @@
 
 mod catalog;
 mod comparisons;
+mod conditions;
 mod unused;
 
 use std::cell::RefCell;
@@ -23,10 +24,11 @@ use crate::role_paths::{RolePath, local_name, local_name_in};
 use crate::substitution::reference::{all_references, steps, top_name};
 use crate::values::formula::DERIVE;
 use crate::values::layer::{Kind, Layer, top_key};
-use crate::{Finding, Outline, Pos, Program};
+use crate::{Finding, Outline, Pos, Program, Rule};
 use catalog::{ELEMENT, Key, Missing, resolve, resolve_in_role};
+pub use conditions::undeclared;
 use dsau_base::hosts::HostName;
-use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
+use dsau_base::template::{Access, NEWER_HELPERS, Operand, Step, Usage, is_helper};
 use dsau_base::text::DiagnosticKind;
 use dsau_base::text::{did_you_mean, is_typo};
 pub use unused::Changes;
@@ -81,6 +83,9 @@ impl<'l> Audit<'l> {
                 drop(resolve(&[&self.root], &path));
             }
         });
+        for condition in program.rules.iter().flat_map(Rule::conditions) {
+            drop(resolve(&[&self.root], &steps(&condition.reference())));
+        }
         found
     }
 
@@ -290,7 +295,9 @@ impl<'l> Audit<'l> {
         self.missing.borrow_mut().extend(names);
 
         // These are helpers, but also common names of optional fields.
-        if is_helper(word) && !["default", "json", "min", "max", "add", "sub", "floor"].contains(&word) {
+        let is_common =
+            ["default", "json", "min", "max", "add", "sub", "floor"].contains(&word) || NEWER_HELPERS.contains(&word);
+        if is_helper(word) && !is_common {
             let message = format!("the helper '{word}' is taken for the name of a value");
             return Some(Finding::warning("helper-arguments", pos, message, None));
         }

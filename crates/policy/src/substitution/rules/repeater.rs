@@ -8,11 +8,12 @@ use std::sync::Arc;
 use bstr::{BString, ByteSlice};
 
 use super::{inline_variables, names_value};
+use crate::substitution::condition::{Decider, Truth};
 use crate::substitution::quote::{Syntax, environment_variable, quote};
 use crate::substitution::reference::{Choice, Found, Resolver, Stop, pieces};
 use crate::values::layer::Secret;
 use crate::values::origin::Origin;
-use crate::{Attr, Body, Context, EditCommand, PolicyError, Pos, Rule, Section, validate};
+use crate::{Attr, Body, ClassExpr, Context, EditCommand, PolicyError, Pos, Rule, Section, WHEN, validate};
 
 /// The limit of rules, attributes and commands that one rule may become.
 const MAX_REPEATS: usize = 100_000;
@@ -33,9 +34,10 @@ const REPEATABLE: &[&str] = &[
 const SELECTING: &[&str] = &["filter", "include"];
 
 /// The rules that `rule` becomes, and whether a list in the destination of a copy has repeated it.
-pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, PolicyError>, bool) {
+pub(super) fn repeat(rule: &Rule, context: &Context, decider: Decider<'_>) -> (Result<Vec<Rule>, PolicyError>, bool) {
     let mut repeater = Repeater {
         context,
+        decider,
         rule,
         count: 0,
         pos: &rule.pos,
@@ -43,7 +45,9 @@ pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, Polic
         is_set: false,
     };
     let made = repeater.each(&[], &mut Repeater::instance).map_err(|stop| match stop {
-        Stop::Error(message, hint) => PolicyError::new(repeater.pos, message).with_hint(hint),
+        Stop::Unset(message, hint) | Stop::Error(message, hint) => {
+            PolicyError::new(repeater.pos, message).with_hint(hint)
+        }
         Stop::Choose(_) => PolicyError::new(repeater.pos, "a list cannot be used here"),
     });
     (made.map(|made| made.into_iter().flatten().collect()), repeater.is_set)
@@ -52,6 +56,7 @@ pub(super) fn repeat(rule: &Rule, context: &Context) -> (Result<Vec<Rule>, Polic
 /// The state of turning one written rule into its instances.
 struct Repeater<'v> {
     context: &'v Context,
+    decider: Decider<'v>,
     rule: &'v Rule,
     /// The attempts so far, for [`MAX_REPEATS`].
     count: usize,
@@ -85,7 +90,26 @@ impl<'v> Repeater<'v> {
         Ok(all)
     }
 
-    /// The rule for one combination of elements. `None` if an empty list leaves it without its `filter=` or `include=`.
+    /// As [`Repeater::each`] for a part of the rule. The elements for which `when=` does not hold are left out.
+    fn each_part<T>(&mut self, choices: &[Choice<'v>], make: &mut Make<'_, 'v, T>) -> Result<Vec<T>, Stop<'v>> {
+        let parts = self.each(choices, &mut |this, chosen| {
+            if chosen.len() > choices.len() && this.decide(chosen)? == Truth::No {
+                return Ok(None);
+            }
+            make(this, chosen).map(Some)
+        })?;
+        Ok(parts.into_iter().flatten().collect())
+    }
+
+    fn decide(&mut self, choices: &[Choice<'v>]) -> Result<Truth, Stop<'v>> {
+        if let Some(condition) = self.rule.conditions().next() {
+            self.pos = condition.pos;
+        }
+        self.decider.decide(self.rule, self.context, choices)
+    }
+
+    /// The rule for one combination of elements. `None` if `when=` does not hold, or an empty list leaves the rule without its `filter=`
+    /// or `include=`.
     fn instance(&mut self, choices: &[Choice<'v>]) -> Result<Option<Rule>, Stop<'v>> {
         let written = self.rule;
         let mut rule = written.clone();
@@ -98,13 +122,19 @@ impl<'v> Repeater<'v> {
         if let Some(attr) = destination {
             self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
         }
+
+        match self.decide(choices)? {
+            Truth::No => return Ok(None),
+            Truth::Undecided => rule.class = rule.class.and(&ClassExpr::undecided()),
+            Truth::Yes => {}
+        }
         self.pos = &written.pos;
 
         // First the parts in which a list repeats the whole rule.
         let may_have_secrets = written.section == Section::ShellCommands;
         rule.promiser = self.text(&written.promiser, self.promiser_syntax(), choices, may_have_secrets)?;
         for (attr, from) in rule.attrs.0.iter_mut().zip(&written.attrs.0) {
-            if !REPEATABLE.contains(&attr.name) {
+            if !REPEATABLE.contains(&attr.name) && attr.name != WHEN {
                 *attr = self.attribute(from, choices)?;
             }
         }
@@ -118,9 +148,11 @@ impl<'v> Repeater<'v> {
                 // All other attributes stay in one part.
                 let max_parts = if attr.name == "groups" { usize::MAX } else { 1 };
                 for part in from.value.splitn_str(max_parts, ",") {
-                    attrs.extend(self.each(choices, &mut |this, choices| this.attribute_with(from, part, choices))?);
+                    attrs.extend(
+                        self.each_part(choices, &mut |this, choices| this.attribute_with(from, part, choices))?,
+                    );
                 }
-            } else {
+            } else if attr.name != WHEN {
                 attrs.push(attr);
             }
         }
@@ -142,7 +174,8 @@ impl<'v> Repeater<'v> {
                 _ => None,
             },
             secrets: std::mem::take(&mut self.secrets),
-            error: None,
+            had_conditions: written.has_conditions(),
+            ..Origin::default()
         }));
 
         // An empty list has removed an attribute that was written.
@@ -252,7 +285,7 @@ impl<'v> Repeater<'v> {
 
         let mut all = Vec::new();
         for command in self.edit_commands() {
-            let made = self.each(choices, &mut |this, choices| this.edit_command(command, choices))?;
+            let made = self.each_part(choices, &mut |this, choices| this.edit_command(command, choices))?;
             // If `DeleteLinesNot…` were repeated for each element, each copy would delete the lines that the other copies keep.
             if made.len() != 1 && command.name.starts_with("DeleteLinesNot") {
                 return Err(format!("{} cannot take a list", command.name).into());

@@ -7,8 +7,9 @@ use super::{Parser, member};
 use crate::keywords::edit;
 use crate::syntax::ast::{Assignment, Stmt, Value};
 use crate::syntax::call;
+use crate::syntax::condition::{self, WHEN};
 use crate::syntax::lexer::{is_blank, is_quote};
-use crate::{Body, EditCommand, Pos, Section};
+use crate::{Attr, Body, EditCommand, Pos, Section};
 
 /// Further errors of one group of `editfiles:` are dropped.
 const MAX_EDIT_ERRORS: usize = 100;
@@ -214,7 +215,11 @@ impl<'a> Parser<'a> {
                 self.error(open, text, None);
             } else if self.is_line_without_error(&open) {
                 let text = format!("syntax error: '{}' is outside of braces", run.as_bstr());
-                let hint = format!("{}: holds {{ … }} groups", section.name());
+                let hint = if section == Section::EditFiles && run.starts_with(b"when=") {
+                    "put when= inside the braces, after the name of the file".into()
+                } else {
+                    format!("{}: holds {{ … }} groups", section.name())
+                };
                 self.error(open, text, Some(hint));
             }
             self.muted = true;
@@ -242,8 +247,9 @@ impl<'a> Parser<'a> {
             return;
         };
 
+        let mut attrs = Vec::new();
         let body = match section {
-            Section::EditFiles => self.edit_body(&open),
+            Section::EditFiles => self.edit_body(&open, &mut attrs),
             Section::Acl => self.word_body(&open),
             _ => self.pair_body(&open),
         };
@@ -251,6 +257,9 @@ impl<'a> Parser<'a> {
         // set aside for the call.
         let late = std::mem::take(&mut self.late);
         self.begin(name, quoted, body, pos);
+        if let Some(rule) = &mut self.rule {
+            rule.attrs.0 = attrs;
+        }
         self.late = late;
         self.flush();
     }
@@ -307,7 +316,8 @@ impl<'a> Parser<'a> {
         false
     }
 
-    fn edit_body(&mut self, open: &Pos) -> Body {
+    /// Reads the commands of an edit, and adds its conditions to `attrs`.
+    fn edit_body(&mut self, open: &Pos, attrs: &mut Vec<Attr>) -> Body {
         let mut commands = Vec::new();
         let errors_before = self.out.errors.len();
         while self.has_more_in_braces(open) {
@@ -315,6 +325,11 @@ impl<'a> Parser<'a> {
             if self.cursor.peek().is_some_and(is_quote) {
                 let _ = self.quoted();
                 self.edit_error(pos, "quoted text without an edit command".into(), None);
+                continue;
+            }
+
+            if self.is_at_condition() {
+                attrs.extend(self.edit_condition());
                 continue;
             }
 
@@ -365,6 +380,25 @@ impl<'a> Parser<'a> {
         Body::Edit(commands)
     }
 
+    fn is_at_condition(&self) -> bool {
+        self.cursor
+            .option_name()
+            .is_some_and(|name| name.eq_ignore_ascii_case(WHEN.as_bytes()))
+    }
+
+    /// Reads `when=` within the braces of an edit. A closing brace that follows without a blank is left unread.
+    fn edit_condition(&mut self) -> Option<Attr> {
+        let start = self.cursor.at;
+        let closes_group = self.cursor.run().len() > self.brace_word().len();
+        self.cursor.at = start;
+        let mut attr = self.option(Section::EditFiles)?;
+        if closes_group && let Some(name) = attr.value.strip_suffix(b"}") {
+            attr.value = condition::without_brackets(name);
+            self.cursor.at -= 1;
+        }
+        Some(attr)
+    }
+
     fn edit_argument(&mut self, name: &str, pos: &Pos) -> Option<BString> {
         let at = self.cursor.at;
         self.cursor.skip_blank();
@@ -382,7 +416,7 @@ impl<'a> Parser<'a> {
     /// Whether a word begins here that is neither the next command nor the end of the group.
     fn bare_argument(&self) -> bool {
         let word = self.cursor.run().trim_end_with(|c| c == '}');
-        !word.is_empty() && !word.starts_with(b"{") && edit::find(word).is_none()
+        !word.is_empty() && !word.starts_with(b"{") && edit::find(word).is_none() && !self.is_at_condition()
     }
 
     /// Reads the quoted word that may follow a command without an argument, and returns whether to keep the command. Some commands are

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use bstr::{BString, ByteSlice};
 
 use super::ast::{self, Stmt};
+use super::condition::{self, WHEN};
 use super::lexer::{Cursor, Predicate, Quoted, is_blank};
 use super::source::Source;
 use crate::classes::expression::is_class_byte;
@@ -376,13 +377,18 @@ impl<'a> Parser<'a> {
             self.error(pos, text, Some("no space is allowed after the '='".into()));
             return None;
         }
-        if attr::allowed(section).is_none() {
+        let is_condition_of_edit = section == Section::EditFiles && name.eq_ignore_ascii_case(WHEN.as_bytes());
+        if attr::allowed(section).is_none() && !is_condition_of_edit {
             let text = format!("Options cannot be used in this context: {}=", name.as_bstr());
             self.error(pos, text, None);
             return None;
         }
 
         match attr::find(section, name) {
+            AttrLookup::Name(WHEN) => {
+                let value = condition::without_brackets(&value);
+                Some(Attr { name: WHEN, value, pos })
+            }
             AttrLookup::Name(name) => Some(Attr { name, value, pos }),
             AttrLookup::OtherSection(full) => {
                 let what = if full.as_bytes().eq_ignore_ascii_case(name) {

@@ -1,0 +1,63 @@
+//! Members of groups that are written as patterns of an inventory or of the fan-out tools. They would name no host.
+
+use std::net::Ipv6Addr;
+
+use bstr::{BString, ByteSlice};
+
+use crate::canonify;
+use crate::classes::members::{MAX_NAMES, expanded, written_members};
+use crate::lint::Lint;
+use crate::lint::known_classes::is_known;
+use crate::syntax::ast::Value;
+
+pub(super) fn check(lint: &mut Lint<'_>) {
+    let program = lint.program;
+    for line in program.assignments().filter(|line| line.groups) {
+        for value in &line.values {
+            let Value::Word(word, pos) = value else { continue };
+            let word = program.context.expand(word.as_bstr());
+            if word.starts_with(b"/") || word.contains(&b'$') {
+                continue;
+            }
+
+            for member in written_members(&word) {
+                if let Some(hint) = hint_for(lint, member) {
+                    let message = format!("'{}' in the group {} names no host", member.as_bstr(), line.name);
+                    lint.warn("group-pattern", pos, message, &hint);
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// What to write instead of a member. `None` if the member is in order.
+fn hint_for(lint: &Lint<'_>, member: &[u8]) -> Option<String> {
+    if let Some(names) = expanded(member) {
+        // A range may leave room for further hosts, so one of them is enough.
+        let exists = |name: &BString| {
+            let first_label = name
+                .trim_start_with(|c| c == '-')
+                .split_str(".")
+                .next()
+                .unwrap_or_default();
+            let class = canonify(first_label);
+            is_known(lint, class.as_bstr()) || lint.host_classes.contains(class.to_ascii_lowercase().as_bstr())
+        };
+        let is_unknown = lint.is_closed && !member.starts_with(b"-") && !names.iter().any(exists);
+        return is_unknown.then(|| "list its hosts in cfrun.hosts, or correct the range; leading zeros count".into());
+    }
+
+    let has = |bytes: &[u8]| member.find_byteset(bytes).is_some();
+    Some(match member {
+        // A netgroup.
+        [b'+', ..] | [b'-', b'@', ..] => return None,
+        [b'@', group @ ..] => format!("write {} for a group of the policy", group.as_bstr()),
+        _ if has(b"*?~") => "members have no wildcards; write a range such as web[1-9]".into(),
+        _ if has(b"[{") => format!("write a range of up to {MAX_NAMES} numbers as web[1-3] or web[01-03,07]"),
+        _ if has(b":") && member.to_str_lossy().parse::<Ipv6Addr>().is_err() => {
+            "separate members by spaces; write web.prod for both groups, and -db1 to take a host out".into()
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,67 @@
+//! Whether the groups of a policy have ranges, and which hosts they name.
+
+use std::collections::HashSet;
+
+use bstr::BString;
+
+use super::members::first_class;
+use super::{KnownHost, Outline, PolicyFiles};
+use crate::classes::members::{expanded, written_members};
+use crate::syntax::ast::{Assignment, Value};
+
+#[derive(Debug, Default)]
+pub(super) struct Ranges {
+    /// The names in the ranges, each by its [`first_class`].
+    names: HashSet<BString>,
+    /// A member has a variable that differs between hosts, so the text of any variable may be a member.
+    has_variable_member: bool,
+}
+
+impl Ranges {
+    pub fn add_line(&mut self, line: &Assignment) {
+        for value in &line.values {
+            if let Value::Word(word, _) = value {
+                self.has_variable_member |= word.contains(&b'$');
+                self.add_word(word);
+            }
+        }
+    }
+
+    fn add_word(&mut self, word: &[u8]) {
+        if !word.contains(&b'[') {
+            return;
+        }
+        for name in written_members(word).filter_map(expanded).flatten() {
+            self.names.insert(first_class(name.strip_prefix(b"-").unwrap_or(&name)));
+        }
+    }
+}
+
+impl Outline {
+    /// To be called when all files are read.
+    pub(super) fn find_ranges(&mut self, files: &mut dyn PolicyFiles) {
+        for group in &self.groups {
+            self.ranges.add_line(&group.assignment);
+        }
+        if self.ranges.has_variable_member {
+            for text in self.texts.values().flatten().flatten() {
+                self.ranges.add_word(text);
+            }
+        }
+
+        if self.has_ranges() && !(self.site_rules().expands_ranges && files.may_have_ranges()) {
+            self.ranges = Ranges::default();
+        }
+    }
+
+    /// Whether a group has ranges, and they are expanded.
+    pub fn has_ranges(&self) -> bool {
+        !self.ranges.names.is_empty()
+    }
+
+    /// Whether a range has the first label of one of the names of a host.
+    pub fn may_be_in_range(&self, host: KnownHost<'_>) -> bool {
+        let mut names = [host.name].into_iter().chain(host.aliases.iter().map(String::as_str));
+        names.any(|name| self.ranges.names.contains(&first_class(name.as_bytes())))
+    }
+}

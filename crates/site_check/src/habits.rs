@@ -1,0 +1,97 @@
+//! The findings under "Habits" in cfcheck(7). A site may have been pushed with them already, so each is an error only in the push that
+//! introduces it.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use crate::host::{Host, Prepared};
+use crate::problem::SiteFinding;
+use crate::purpose::Former;
+use crate::{Site, unusable};
+use dsau_policy::data::undeclared;
+use dsau_policy::{Finding, Membership, Rule, Severity, habits, rejected_form};
+
+/// What a finding is recognized by in another revision, where it may be in another line.
+fn key(finding: &Finding) -> (&'static str, Arc<str>, String) {
+    (
+        finding.check,
+        finding.what.pos.file.clone(),
+        finding.what.message.clone(),
+    )
+}
+
+impl Site {
+    /// The findings in the policy and the values, each with its hosts if it concerns only some.
+    pub(super) fn habits(&self) -> Vec<(Finding, &[String])> {
+        let mut found = Vec::new();
+        if !self.outline.site_rules().reports_habits {
+            return found;
+        }
+
+        for (host, names) in self.representatives().zip(self.kinds()) {
+            if let Ok(prepared) = host.prepare() {
+                found.extend(host.habits(&prepared).into_iter().map(|one| (one, names.as_slice())));
+            }
+        }
+        for main in self.survey().main() {
+            found.extend(
+                habits(main, &self.known_names, self)
+                    .into_iter()
+                    .map(|one| (one, &[][..])),
+            );
+        }
+        found
+    }
+
+    /// Makes errors of the findings that one of the `former` revisions does not have.
+    pub(super) fn raise_new_habits(&self, found: &mut [SiteFinding], former: Former<'_>) {
+        let is_open = |finding: &Finding| {
+            finding.is_habit() && finding.severity == Severity::Warning && !unusable::CHECKS.contains(&finding.check)
+        };
+        if !found.iter().any(|one| is_open(&one.finding)) {
+            return;
+        }
+
+        (former.visit)(&mut |dir| {
+            let mut known = HashSet::new();
+            if let Some(site) = dir.and_then(|dir| Site::read(dir, self.hosts.clone()).ok()) {
+                // A site that becomes strict has had its habits before, although nothing has reported them.
+                if !site.outline.site_rules().reports_habits {
+                    return;
+                }
+                known.extend(site.habits().iter().map(|(finding, _)| key(finding)));
+                // To remove the last value of a condition is a way to switch its rule off.
+                let conditions = site
+                    .survey()
+                    .main()
+                    .flat_map(|main| &main.rules)
+                    .flat_map(Rule::conditions);
+                known.extend(conditions.map(|condition| key(&undeclared(condition))));
+            }
+
+            for SiteFinding { finding, .. } in found.iter_mut() {
+                if is_open(finding) && !known.contains(&key(finding)) {
+                    finding.severity = Severity::Error;
+                }
+            }
+        });
+    }
+}
+
+impl Host<'_> {
+    /// A rule that the host has for certain, and that its agent would reject, is always an error.
+    fn habits(&self, prepared: &Prepared) -> Vec<Finding> {
+        let mut found = prepared.context.values().replaced_formulas();
+        for rule in prepared.valid_rules() {
+            if let Some(finding) = rejected_form(rule, &prepared.context)
+                && self.holds(&rule.class) == Membership::Yes
+            {
+                found.push(Finding {
+                    severity: Severity::Error,
+                    ..finding
+                });
+            }
+        }
+        found
+    }
+}
