@@ -81,7 +81,7 @@ fn each_element_decides_and_needs_only_its_own_values() {
                               W/none when=sites.cert when=sites.port
                               W/$(absent.name) when=absent.name
                  editfiles: { W/text when=lines.on AutoCreate AppendIfNoSuchLine \"$(lines.text)\" }
-                            { W/other AutoCreate Append \"x\" when=absent}";
+                            { W/other AutoCreate AppendIfNoSuchLine \"x\" when=absent}";
     let client = client(values, rules);
     run(&client, 0);
     assert_eq!(made(&client).replace(" text.cfedited", ""), "a-x c plain-b some text");
@@ -190,7 +190,7 @@ fn ordinary_words_are_not_masked() {
     );
     let said = run(&client, 0);
     assert!(
-        said.contains(": Main process exited: no answer from localhost"),
+        said.contains("Main process exited: no answer from localhost\n"),
         "{said}"
     );
     assert!(

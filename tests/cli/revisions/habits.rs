@@ -63,7 +63,7 @@ const FINDINGS: &[(&str, &str, &str)] = &[
     ("shellcommands: \"mkdir -p /srv/x\"", "private-directory", "umask=022"),
     ("shellcommands: \"make\" creates=/x", "site-error", "unless="),
     ("shellcommands: \"make\" become=yes", "site-error", "owner="),
-    ("shellcommands: \"make\" become_user=app", "foreign-attribute", "owner="),
+    ("shellcommands: \"make\" become_user=app", "site-error", "owner="),
     ("packages: git action=install update_cache=yes", "foreign-attribute", "remove it"),
     ("packages: git state=present", "site-error", "action=install"),
     ("copy: /x dest=/y notify=nginx", "site-error", "watch="),

@@ -16,7 +16,7 @@ fn site() -> Site {
     let named = list
         .lines()
         .zip(1..)
-        .map(|(line, number)| format!("{line} aliases=web{number}\n"));
+        .map(|(line, number)| format!("{line} # aliases=web{number}\n"));
     site.write("inputs/cfrun.hosts", &named.collect::<String>());
     site.write("roles/app/role.cf", "# app");
     site.write(FILE, "private");

@@ -326,6 +326,7 @@ mod tests {
 
     fn node7() -> HostFacts {
         HostFacts {
+            codename: None,
             short: "node7".into(),
             full: "node7.example.org".into(),
             system: "Linux".into(),

@@ -346,7 +346,9 @@ mod tests {
             value: value.into(),
             pos,
         };
-        attribute(section, &attr, value.into()).unwrap_err().hint
+        attribute(section, &attr, value.into(), &Context::default())
+            .unwrap_err()
+            .hint
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod undefined;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use crate::keywords::attr;
 use crate::syntax::condition::{self, WHEN};
 use crate::{Body, Context, PolicyError, Pos, Rule, Section};
 
@@ -100,12 +101,14 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
             // As cfengine 2: a relative command is an error only if its class can become true here.
             if relative && !allowed && context.could_hold(&rule.class) {
                 let text = "scripts or commands must have absolute path names".into();
-                let hint = if context.rules_for_reading().has_shell_commands && !rule.quoted {
-                    "put the whole command in quotes"
-                } else {
-                    "noabspath=true searches PATH for the command"
+                let hint = match attribute_as_object(rule).and_then(|name| attr::hint(rule.section, name)) {
+                    Some(hint) => hint,
+                    None if context.rules_for_reading().has_shell_commands && !rule.quoted => {
+                        "put the whole command in quotes".into()
+                    }
+                    None => "noabspath=true searches PATH for the command".into(),
                 };
-                report(rule.pos.clone(), text, Some(hint));
+                report(rule.pos.clone(), text, Some(&hint));
             }
         }
         Section::Services if !missing("drain") && (missing("undrain") || missing("health")) => {
@@ -163,6 +166,13 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         Section::EditFiles => unsupported_edit_lists(rule, context, report),
         _ => {}
     }
+}
+
+/// The name in an object such as `update_cache=yes`. The name of an attribute has no `_`, so that word has begun a new rule.
+pub(crate) fn attribute_as_object(rule: &Rule) -> Option<&[u8]> {
+    let (name, _) = rule.promiser.split_once_str("=")?;
+    let is_name = name.contains(&b'_') && name.iter().all(|byte| byte.is_ascii_lowercase() || *byte == b'_');
+    (is_name && !rule.quoted).then_some(name)
 }
 
 /// The promiser of a rule (the path, command or name at its start), ready to be split as a list. In a command, URLs are protected.

@@ -10,7 +10,7 @@ use crate::{Body, Context, Finding, Pos, Rule, Section, validate};
 pub(super) fn check(lint: &mut Lint<'_>) {
     let program = lint.program;
     for rule in &program.rules {
-        if let Some(name) = attribute_as_object(rule) {
+        if let Some(name) = validate::attribute_as_object(rule) {
             let message = format!(
                 "'{}' is no attribute, so it is taken for a rule of its own",
                 rule.promiser
@@ -34,13 +34,6 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             lint.warn("foreign-attribute", &attr.pos, message, hint);
         }
     }
-}
-
-/// The name in a word such as `update_cache=yes`. The name of an attribute has no `_`, so the word begins a new rule.
-fn attribute_as_object(rule: &Rule) -> Option<&[u8]> {
-    let (name, _) = rule.promiser.split_once_str("=")?;
-    let is_name = name.contains(&b'_') && name.iter().all(|byte| byte.is_ascii_lowercase() || *byte == b'_');
-    (is_name && !rule.quoted).then_some(name)
 }
 
 fn acts_on_path(section: Section) -> bool {
@@ -85,7 +78,7 @@ fn check_path(lint: &mut Lint<'_>, path: &BStr, pos: &Pos) {
 /// A finding for a rule that the agent would read, but refuse to carry out. Texts with unknown references pass.
 pub fn rejected_form(rule: &Rule, context: &Context) -> Option<Finding> {
     let finding = |pos, message, hint: &str| Some(Finding::warning("invalid-rule", pos, message, Some(hint.into())));
-    if attribute_as_object(rule).is_some() {
+    if validate::attribute_as_object(rule).is_some() {
         return None;
     }
 
