@@ -163,9 +163,10 @@ impl Host<'_> {
                     !file.is_certain && possible_rules.mode_for(&destination, file.entry.mode, false) & OTHERS_READ == 0
                 };
                 let is_readable = file.is_readable() && !is_in_closed_directory() && !may_be_restricted();
-                let checks_units = self.site.outline.site_rules().reports_habits;
-                judge_content(&destination, &text, is_readable)
-                    .or_else(|| secret_in_unit(&destination, &text).filter(|_| checks_units))?
+                match judge_content(&destination, &text, is_readable) {
+                    None if self.site.outline.site_rules().reports_habits => secret_in_unit(&destination, &text)?,
+                    found => found?,
+                }
             };
             Some(Finding::warning(check, &tree.pos(&file.path, 1), message, None))
         };

@@ -203,10 +203,10 @@ fn find_subject(options: &Options) -> Result<Option<Subject>, Fail> {
     subject.map(Some).map_err(fail)
 }
 
-/// What `cfrun --check` finds needs no container.
+/// What `cfrun --check` finds needs no container. A habit is shown too, since it stops the push that introduces it.
 fn check(tree: &SiteTree) -> Result<(), Fail> {
     let mut problems = tree.site.findings(Purpose::Check);
-    problems.retain(|problem| problem.finding.severity == Severity::Error);
+    problems.retain(|problem| problem.finding.severity == Severity::Error || problem.finding.is_habit());
     site::print(&problems);
     site::conclude(&problems, tree.dir(), Exit::Policy)
 }

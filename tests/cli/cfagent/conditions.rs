@@ -81,11 +81,28 @@ fn each_element_decides_and_needs_only_its_own_values() {
                               W/none when=sites.cert when=sites.port
                               W/$(absent.name) when=absent.name
                  editfiles: { W/text when=lines.on AutoCreate AppendIfNoSuchLine \"$(lines.text)\" }
-                            { W/other AutoCreate AppendIfNoSuchLine \"x\" when=absent}";
+                            { W/other when=absent AutoCreate } { W/third when=absent}";
     let client = client(values, rules);
     run(&client, 0);
     assert_eq!(made(&client).replace(" text.cfedited", ""), "a-x c plain-b some text");
     assert_eq!(client.read("text"), "one\n");
+}
+
+#[test]
+fn rule_stays_when_no_part_is_left() {
+    for lines in ["[{ text = 'one' }]", "{ a = { text = 'one' } }", "[]"] {
+        let rules = "editfiles: { W/text when=lines.on EmptyEntireFilePlease AppendIfNoSuchLine \"$(lines.text)\" }";
+        let client = client(&format!("lines = {lines}"), rules);
+        client.file("text", "one\n", 0o644);
+        run(&client, 0);
+        assert_eq!(client.read("text"), "", "{lines}");
+    }
+}
+
+#[test]
+fn edit_of_a_missing_file_is_reported() {
+    let client = client("", "editfiles: { W/text AppendIfNoSuchLine \"x\" }");
+    assert!(run(&client, 0).contains("does not exist, and AutoCreate is not set"));
 }
 
 #[test]

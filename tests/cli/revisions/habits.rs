@@ -8,9 +8,8 @@ use super::*;
 const POLICY: &str = "classes: web = ( web1 web2 ) db = ( db1 )
     control: top = ( /var/opt/dsau/cfengine_master ) env = ( prod )
     copy: any:: $(top)/master_files dest=/ server=master classdirs=true
-    shellcommands: any:: \"/bin/echo $(env) $(tls) $(logs.target) $(stage) $(allowed)\"\n";
-const VALUES: &str =
-    "tls = true\nlogs.target = 'x'\nstage = 'prod'\npeople.a = 1\nallowed = { dsau_derive = '{{people}}' }\n";
+    shellcommands: any:: \"/bin/echo $(env) $(tls) $(logs.target) $(stage) $(allowed) $(command)\"\n";
+const VALUES: &str = "command = 'make all'\ntls = true\nlogs.target = 'x'\nstage = 'prod'\npeople.a = 1\nallowed = { dsau_derive = '{{people}}' }\n";
 
 /// The rules, the name of the check, and a part of the message or the hint.
 #[rustfmt::skip]
@@ -24,6 +23,8 @@ const FINDINGS: &[(&str, &str, &str)] = &[
     ("classes: shop = ( web:db )", "group-pattern", "by spaces"),
     ("classes: shop = ( ~web.+ )", "group-pattern", "no wildcards"),
     ("classes: shop = ( web -web? )", "group-pattern", "no wildcards"),
+    ("classes: shop = ( web !web2 )", "group-pattern", "-web2"),
+    ("classes: shop = ( web[1-2].invalid.org )", "group-pattern", "cfrun.hosts"),
     ("classes: shop = ( IsDefined(logs.target) )", "value-as-class", "when=logs.target"),
     ("classes: shop = ( Strcmp(stage,prod) )", "value-as-class", "dsau_derive"),
     ("classes: shop = ( Strcmp(env,prod) )", "value-as-class", "$(env)"),
@@ -48,6 +49,13 @@ const FINDINGS: &[(&str, &str, &str)] = &[
     (r#"editfiles: { /x DeleteLinesMatching "swap" }"#, "foreign-pattern", ".*swap.*"),
     (r#"editfiles: { /x DeleteLinesContaining "^swap" }"#, "foreign-pattern", "Matching"),
     (r#"editfiles: { /x AppendIfNoSuchLine "a\nb" }"#, "foreign-pattern", "each line"),
+    (r#"editfiles: { /x ReplaceAll "\(a\|b\)" With "c" }"#, "foreign-pattern", "sed -E"),
+    (r#"editfiles: { /x AppendIfNoSuchLine "PATH=${PATH}:/x" }"#, "shell-syntax", "without braces"),
+    ("editfiles: { /x AutoCreate when=tls }", "site-error", "of its own"),
+    ("directories: /x when=tls when=!tls", "site-error", "two rules"),
+    ("copy: /a.conf dest=/etc/", "foreign-attribute", "name of the file"),
+    ("packages: git,curl action=install", "invalid-rule", "each package"),
+    ("shellcommands: \"$(command)\"", "invalid-rule", "one word"),
     ("directories: /srv/{a,b}", "foreign-pattern", "each path"),
     ("files: /srv/**/x mode=600 action=fixall", "foreign-pattern", "recurse=inf"),
     ("links: /x -> ~/y", "foreign-pattern", "absolute path"),
@@ -85,6 +93,8 @@ const ACCEPTED: &[&str] = &[
     "control: k = ( ExecResult(uname -r) ) directories: /$(k)/$(dsau_codename)",
     "copy: /a dest=/x when=tls  /b dest=/x when=!tls",
     "users: a state=locked when=$(tls)  a state=absent when=!tls",
+    "shellcommands: \"true\"",
+    "classes: shop = ( web[1-2].invalid ) rest = ( !web1 ) directories: shop|rest:: /x",
     "alerts: \"no TLS\" when=!tls",
     "directories: /$(logs.other) when=!tls",
     r#"editfiles: { /x DeleteLinesMatching "^a\s.*" ReplaceAll "\.x" With "a & b" AppendIfNoSuchLine "printf 'a\n'" }"#,

@@ -1,9 +1,10 @@
 //! Ranges in groups and `when=` on the master: who is served what, and which pushes old agents stop.
 
 use dsau::master::fleet::{Archive, RunReport};
+use dsau::state::Store;
 use predicates::prelude::PredicateBooleanExt;
+use serde_json::Value;
 
-use super::checkouts::sh;
 use super::*;
 
 const POLICY: &str = "copy: /cfengine_master/master_files dest=/ classdirs=true server=m\n";
@@ -48,9 +49,11 @@ fn range_gives_a_role_and_a_push_names_who_loses_it() {
         .success()
         .stderr(contains("warning: no host will have the role app"));
 
-    site.cfrun(&["--rollback"]).success();
+    site.cfrun(&["--rollback"])
+        .success()
+        .stderr(contains("are saved as").not());
     assert_eq!(readers(&site), [true, false]);
-    site.cfrun(&["--revision", "2"]).success();
+    site.cfrun(&["--revision", "2", "--allow-stopped"]).success();
     assert_eq!(readers(&site), [true, true]);
 }
 
@@ -59,12 +62,17 @@ fn revision_of_an_older_version_gains_no_readers() {
     let mut site = site();
     push(&site, "classes: app = ( web1 web[2-3] )").success();
     // Version 0.7 has stored the same tree without the mark.
-    let records = site.master().records().to_path_buf();
+    let store = Store::open(&site.master().records().join("pushes")).unwrap();
     site.server.kill();
-    sh(
-        &records,
-        r#"grep -rl '"expands_ranges"' . | xargs sed -i 's/,"expands_ranges":true//'"#,
-    );
+    let unmark = |tree: &mut Value| assert!(tree.as_object_mut().unwrap().remove("expands_ranges").is_some());
+    let id = || site.master().push_log().unwrap().newest().unwrap().id();
+    let marked_id = id();
+    store.update("tree.2", unmark).unwrap();
+    let with_new_id = |targets: &mut Value| *targets = targets.to_string().replace(&marked_id, &id()).parse().unwrap();
+    Store::open(site.master().records())
+        .unwrap()
+        .update("targets", with_new_id)
+        .unwrap();
     site.server.again();
     site.cfrun(&["--no-freeze"]).success();
     assert_eq!(readers(&site), [true, false]);

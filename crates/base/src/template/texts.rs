@@ -5,8 +5,6 @@ use std::sync::LazyLock;
 use base64::Engine;
 use regex::bytes::Regex;
 
-use super::typed::check_size;
-
 /// The helpers that version 0.7 lacks.
 pub const NEWER_HELPERS: [&str; 10] = [
     "base64",
@@ -45,14 +43,6 @@ pub(super) fn url_encoded(text: &str) -> String {
 
 pub(super) fn base64(text: &str) -> String {
     base64::engine::general_purpose::STANDARD.encode(text)
-}
-
-pub(super) fn replaced(text: &str, old: &str, new: &str) -> Result<String, String> {
-    if old.is_empty() {
-        return Err("replace cannot search for an empty text".into());
-    }
-    check_size(text.matches(old).count().saturating_mul(new.len()))?;
-    Ok(text.replace(old, new))
 }
 
 #[cfg(test)]

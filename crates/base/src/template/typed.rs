@@ -263,10 +263,7 @@ pub(super) fn register(engine: &mut Handlebars<'_>) -> Budget {
         ("trim", |call| convert(call, |text| text.trim().into())),
         ("url_encode", |call| convert(call, texts::url_encoded)),
         ("base64", |call| convert(call, texts::base64)),
-        ("replace", |call| {
-            let [text, old, new] = [0, 1, 2].map(|index| call.text(call.required(index)?));
-            Ok(texts::replaced(&text?, &old?, &new?)?.into())
-        }),
+        ("replace", replace),
         ("contains", |call| {
             let wanted = call.text(call.required(1)?)?;
             let is_wanted = |element: Value| call.text(element).is_ok_and(|text| text == wanted);
@@ -309,6 +306,17 @@ fn convert(call: &Call<'_, '_>, change: fn(&str) -> String) -> Result<Value, Cau
     let changed = change(&text);
     check_size(changed.len())?;
     Ok(changed.into())
+}
+
+fn replace(call: &Call<'_, '_>) -> Result<Value, Cause> {
+    let text = call.text(call.required(0)?)?;
+    let old = call.text(call.required(1)?)?;
+    let new = call.text(call.required(2)?)?;
+    if old.is_empty() {
+        return Err("replace cannot search for an empty text".to_string().into());
+    }
+    check_size(text.matches(&old).count().saturating_mul(new.len()))?;
+    Ok(text.replace(&old, &new).into())
 }
 
 /// The helper `lookup`. It replaces that of the library, whose error does not say what is missing.

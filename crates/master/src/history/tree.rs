@@ -282,14 +282,12 @@ impl TreeState {
     }
 
     pub(crate) fn differs_only_in_clients(&self, other: &TreeState) -> bool {
-        let has_same_groups = self.expands_ranges == other.expands_ranges;
         let [own, other] = [self, other].map(|tree| {
             tree.objects
                 .iter()
                 .filter(|(key, _)| !MASTER_ONLY.contains(&key.as_str()))
         });
-        has_same_groups
-            && own.clone().count() == other.clone().count()
+        own.clone().count() == other.clone().count()
             && own
                 .zip(other)
                 .all(|((key, object), (other_key, other))| key == other_key && object.equals(other))

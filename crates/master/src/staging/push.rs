@@ -33,9 +33,13 @@ impl Staging<'_> {
         let mut likenesses = BTreeMap::new();
         let log = self.master.push_log()?;
         for number in self.targets.current() {
+            let has_same_content = || {
+                let tree = log.tree_or_empty(number);
+                tree.expands_ranges == frozen.expands_ranges && tree.differs_only_in_clients(frozen)
+            };
             let likeness = if self.targets.ids.get(&number) == Some(&revision.id) {
                 Likeness::Same
-            } else if frozen.rebuild.is_none() && log.tree_or_empty(number).differs_only_in_clients(frozen) {
+            } else if frozen.rebuild.is_none() && has_same_content() {
                 Likeness::OtherClients
             } else {
                 Likeness::Different

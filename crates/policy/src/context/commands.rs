@@ -45,10 +45,14 @@ fn looks_like_program(line: &[u8]) -> bool {
 }
 
 impl Context {
-    /// Whether an expanded line may be run. A word such as `yes` is refused, because its writer took the attribute for a switch.
+    /// Whether an expanded line may be run.
     pub fn is_command(&self, line: &[u8]) -> bool {
-        line.starts_with(b"/")
-            || (self.rules_for_reading().has_shell_commands && !line.trim().is_empty() && switch(line).is_none())
+        line.starts_with(b"/") || (self.rules_for_reading().has_shell_commands && !line.trim().is_empty())
+    }
+
+    /// As [`Context::is_command`] for an attribute. A word such as `yes` is refused, because its writer took the attribute for a switch.
+    pub fn is_command_attribute(&self, line: &[u8]) -> bool {
+        self.is_command(line) && switch(line).is_none()
     }
 
     /// The text of a command for [`Context::iterate`], in which the colons that are text have a backslash. Its variables may still be

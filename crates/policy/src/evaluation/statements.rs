@@ -286,7 +286,9 @@ impl<'a> Evaluation<'a> {
                 errors.push(error);
             }
         }
-        if let Some(condition) = rule.conditions().next().filter(|_| self.phase != Phase::Main) {
+        if let Some(condition) = rule.conditions().next()
+            && self.phase != Phase::Main
+        {
             let hint = "values exist only in cfagent.conf and the files that it imports; use a class";
             let message = "when= cannot be used in this file".into();
             errors.push(validate::error(source, condition.pos.clone(), message, Some(hint)));

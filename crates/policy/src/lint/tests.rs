@@ -371,6 +371,7 @@ fn every_check_has_a_test() {
         include_str!("../../../../tests/cli/site_check/findings.rs"),
         include_str!("../../../../tests/cli/site_check/roles.rs"),
         include_str!("../../../../tests/cli/revisions/built_releases.rs"),
+        include_str!("../../../../tests/cli/revisions/habits.rs"),
         include_str!("../../../../tests/cli/revisions/unusable.rs"),
         include_str!("../../../../tests/lab/master_daily.rs")
     );

@@ -4,7 +4,7 @@ use bstr::{BStr, ByteSlice};
 
 use super::{HostClasses, Membership, Outline};
 use crate::syntax::ast::{Assignment, Value};
-use crate::{Body, Rule, Section};
+use crate::{Attr, Body, Rule, Section};
 use dsau_base::sys::process::has_absolute_program;
 
 const ATTRIBUTES: [&str; 5] = ["unless", "validate", "health", "drain", "undrain"];
@@ -36,15 +36,14 @@ impl Outline {
             Body::Restart(line) => rule.attrs.get("useshell").is_some() && self.lacks_path(line.as_bstr()),
             _ => false,
         };
-        let mut commands = rule.attrs.0.iter().filter(|attr| ATTRIBUTES.contains(&attr.name));
-        is_newer || commands.any(|attr| self.lacks_path(attr.value.as_bstr()))
+        let is_newer_attribute = |attr: &Attr| ATTRIBUTES.contains(&attr.name) && self.lacks_path(attr.value.as_bstr());
+        is_newer || rule.attrs.0.iter().any(is_newer_attribute)
     }
 
     /// Whether a function runs such a command on a host; with `None`, on any host.
     fn has_newer_call(&self, host: Option<&HostClasses<'_>>) -> bool {
         let is_newer = |assignment: &Assignment| {
-            let mut calls = assignment.values.iter().flat_map(Value::calls);
-            calls.any(|call| {
+            assignment.values.iter().flat_map(Value::calls).any(|call| {
                 call.runs_command() && self.lacks_path(call.whole.as_bstr()) && !call.whole.starts_with(b"(")
             })
         };

@@ -61,7 +61,7 @@ impl Outline {
 
     /// Whether a range has the first label of one of the names of a host.
     pub fn may_be_in_range(&self, host: KnownHost<'_>) -> bool {
-        let mut names = [host.name].into_iter().chain(host.aliases.iter().map(String::as_str));
-        names.any(|name| self.ranges.names.contains(&first_class(name.as_bytes())))
+        let is_in_range = |name: &str| self.ranges.names.contains(&first_class(name.as_bytes()));
+        is_in_range(host.name) || host.aliases.iter().any(|alias| is_in_range(alias))
     }
 }

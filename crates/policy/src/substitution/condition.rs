@@ -19,6 +19,16 @@ pub(super) enum Truth {
     Yes,
 }
 
+impl Truth {
+    fn of(is_set: bool, condition: Condition<'_>) -> Truth {
+        if is_set == condition.is_negated {
+            Truth::No
+        } else {
+            Truth::Yes
+        }
+    }
+}
+
 /// Where conditions are decided.
 #[derive(Clone, Copy)]
 pub enum Decider<'a> {
@@ -28,28 +38,35 @@ pub enum Decider<'a> {
 }
 
 impl Decider<'_> {
-    /// Whether all conditions of a rule hold for the chosen elements.
+    /// Whether all conditions of a rule hold for the chosen elements. A condition on one of the `later` lists is left for its elements.
     pub(super) fn decide<'v>(
         self,
         rule: &Rule,
         context: &'v Context,
         choices: &[Choice<'v>],
+        later: &[&Node],
     ) -> Result<Truth, Stop<'v>> {
         let resolver = Resolver { context, choices };
         let mut truth = Truth::Yes;
         for condition in rule.conditions() {
-            match self.test(condition, &resolver) {
-                Ok(Truth::No) => return Ok(Truth::No),
-                Ok(holds) => truth = truth.min(holds),
-                Err(Stop::Choose(elements)) => {
+            let holds = match self.test(condition, &resolver) {
+                Ok(holds) => holds,
+                Err(Stop::Choose(list, _)) if later.iter().any(|other| std::ptr::eq(*other, list)) => continue,
+                // An empty table or list has neither this key nor an element with this field.
+                Err(Stop::Choose(_, elements)) if elements.is_empty() => Truth::of(false, condition),
+                Err(Stop::Choose(_, elements)) => {
                     let mut of_any = Truth::No;
                     for element in elements {
-                        of_any = of_any.max(self.decide(rule, context, &[choices, &[element]].concat())?);
+                        of_any = of_any.max(self.decide(rule, context, &[choices, &[element]].concat(), later)?);
                     }
                     return Ok(of_any);
                 }
                 Err(error) => return Err(error),
+            };
+            if holds == Truth::No {
+                return Ok(Truth::No);
             }
+            truth = truth.min(holds);
         }
         Ok(truth)
     }
@@ -65,15 +82,9 @@ impl Decider<'_> {
                 return Err(Stop::Error(message, Some(hint)));
             }
             Ok(None) | Err(Stop::Unset(..)) => Some(false),
-            // An empty table or list has neither this key nor an element with this field.
-            Err(Stop::Choose(elements)) if elements.is_empty() => Some(false),
             Err(stop) => return Err(stop),
         };
-        Ok(match is_set {
-            Some(is_set) if is_set == condition.is_negated => Truth::No,
-            Some(_) => Truth::Yes,
-            None => Truth::Undecided,
-        })
+        Ok(is_set.map_or(Truth::Undecided, |is_set| Truth::of(is_set, condition)))
     }
 
     fn is_uncertain(self, path: &str) -> bool {

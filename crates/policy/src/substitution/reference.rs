@@ -30,7 +30,7 @@ pub(crate) struct Choice<'v> {
 /// Why a reference has no text.
 pub(crate) enum Stop<'v> {
     /// The reference passes through a list or table, one of whose elements must be chosen first.
-    Choose(Vec<Choice<'v>>),
+    Choose(&'v Node, Vec<Choice<'v>>),
     /// A part of the name does not exist: a message and a hint.
     Unset(String, Option<String>),
     /// Any other error, with its hint.
@@ -271,14 +271,17 @@ impl<'v> Resolver<'v, '_> {
             key,
             element,
         };
-        Err(Stop::Choose(match &of.kind {
-            Kind::List(list) => list.iter().map(|element| choice(None, element)).collect(),
-            Kind::Table(table) => table
-                .iter()
-                .map(|(key, element)| choice(Some(key.as_str()), element))
-                .collect(),
-            _ => Vec::new(),
-        }))
+        Err(Stop::Choose(
+            of,
+            match &of.kind {
+                Kind::List(list) => list.iter().map(|element| choice(None, element)).collect(),
+                Kind::Table(table) => table
+                    .iter()
+                    .map(|(key, element)| choice(Some(key.as_str()), element))
+                    .collect(),
+                _ => Vec::new(),
+            },
+        ))
     }
 }
 

@@ -207,7 +207,7 @@ impl TemplateInput<'_> {
         };
         let failed = |stop| match stop {
             Stop::Unset(message, _) | Stop::Error(message, _) => format!("{name}: {message}"),
-            Stop::Choose(_) => format!("the variable {name} refers to a list; use the list itself"),
+            Stop::Choose(..) => format!("the variable {name} refers to a list; use the list itself"),
         };
 
         if !names_value(text, self.context, 0) {

@@ -164,7 +164,7 @@ pub(super) fn attribute(section: Section, attr: &Attr, value: &BStr, context: &C
         }),
         "unless" | "validate" | "health" | "drain" | "undrain" if context.rules_for_reading().has_shell_commands => {
             check(
-                context.is_command(value),
+                context.is_command_attribute(value),
                 format!("{}= must be a command: {value}", attr.name),
             )
         }

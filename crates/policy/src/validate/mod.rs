@@ -56,6 +56,19 @@ fn whole_rule(rule: &Rule, context: &Context, report: &mut dyn FnMut(Pos, String
         report(rule.pos.clone(), text, None);
     }
     unintended_list(rule, context, report);
+    for negated in rule.conditions().filter(|condition| condition.is_negated) {
+        if rule
+            .conditions()
+            .any(|other| other.name == negated.name && !other.is_negated)
+        {
+            let text = format!("{negated} contradicts when={}", negated.name);
+            report(
+                negated.pos.clone(),
+                text,
+                Some("all conditions of a rule must hold; write two rules"),
+            );
+        }
+    }
 
     let missing = |name: &str| rule.attrs.get(name).is_none();
     match rule.section {

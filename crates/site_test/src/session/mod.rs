@@ -43,6 +43,9 @@ impl Session<'_> {
         }
         for (number, case) in cases.iter().enumerate() {
             let tree = role.site(case.as_deref(), &scratch.dir.join(format!("case-{number}")))?;
+            for note in tree.habits() {
+                self.observer.note(&note);
+            }
             run(&tree, Some(role.label(case.as_deref())))?;
         }
         Ok(())

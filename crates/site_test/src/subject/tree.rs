@@ -74,6 +74,26 @@ impl SiteTree {
         })
     }
 
+    /// The findings that stop the push which introduces them. In a test, they are in the first revision, and so stop nothing.
+    pub(crate) fn habits(&self) -> Vec<String> {
+        let problems = self.site.findings(dsau_site_check::Purpose::Check);
+        let habits = problems
+            .iter()
+            .map(|problem| &problem.finding)
+            .filter(|finding| finding.is_habit());
+        let line = |finding: &dsau_policy::Finding| {
+            let what = &finding.what;
+            format!(
+                "a push would refuse {}: {} [{}]; {}",
+                what.pos,
+                what.message,
+                finding.check,
+                finding.hint()
+            )
+        };
+        habits.map(line).collect()
+    }
+
     pub fn dir(&self) -> &Path {
         &self.files.dir
     }

@@ -14,7 +14,7 @@ use crate::action::whole;
 use crate::objects::filters;
 use crate::rules::path_text::is_absolute_or_home;
 use crate::run::{Planned, PlannedSource};
-use crate::{Action, BytesPath, Job, Outcome, Promises, Query, RuleSwitches, Run, Work};
+use crate::{Action, BytesPath, Job, Level, Outcome, Promises, Query, RuleSwitches, Run, Work};
 use dsau_policy::{Body, Section};
 use dsau_transfer::fsx::{Kind, Local, Meta, Place, Select, Source};
 
@@ -271,9 +271,13 @@ fn try_edit_file(
         if !options.auto_create {
             let name = save::name_of(&place.path);
             warn_missing(name.as_bstr(), blocks, &mut save::Machine::asking(run));
-            run.effects
-                .report
-                .verbose(format_args!("File {shown} does not exist, and AutoCreate is not set"));
+            let level = if run.query.site_rules().reports_habits {
+                Level::Inform
+            } else {
+                Level::Verbose
+            };
+            let text = format_args!("File {shown} does not exist, and AutoCreate is not set");
+            run.effects.report.say(level, text);
             return Ok(None);
         }
         if held::is_held(run, &place.path, None, blocks, options) {

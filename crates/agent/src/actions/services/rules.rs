@@ -57,7 +57,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
 
     let commands = |attribute| -> Result<Vec<String>, BadAttr> {
         let line = |value: BString| match value.to_str() {
-            Ok(line) if query.current_context().is_command(line.as_bytes()) => Ok(line.to_string()),
+            Ok(line) if query.current_context().is_command_attribute(line.as_bytes()) => Ok(line.to_string()),
             _ => Err(invalid(attribute, &value)),
         };
         query.values(job, attribute).into_iter().map(line).collect()

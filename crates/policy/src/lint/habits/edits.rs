@@ -29,6 +29,10 @@ pub(super) fn check(lint: &mut Lint<'_>) {
 fn mistake_in(command: &EditCommand) -> Option<Mistake> {
     let name = command.name;
     let text = command.arg.as_slice();
+    if text.contains_str("${PATH}") && !name.contains("Script") {
+        let message = format!("in '{}', ${{PATH}} becomes the PATH of the agent", command.arg);
+        return Some(("shell-syntax", message, "write $PATH, without braces".into()));
+    }
     if name.contains("Match") && !name.ends_with("Field") {
         return foreign_syntax(text).or_else(|| partial_line(command));
     }
@@ -78,9 +82,13 @@ fn foreign_syntax(pattern: &[u8]) -> Option<Mistake> {
             "a repetition always takes the longest text".into(),
             "name what may not follow, as in [^,]*",
         )
-    } else if pattern.contains_str("\\(.*\\)") || pattern.contains_str("]\\+") || pattern.contains_str("s\\+") {
+    } else if pattern.contains_str("\\(.*\\)")
+        || (pattern.contains_str("\\(") && pattern.contains_str("\\|"))
+        || pattern.contains_str("]\\+")
+        || pattern.contains_str("s\\+")
+    {
         (
-            "a backslash makes ( ) and + literal".into(),
+            "a backslash makes (, ), | and + literal".into(),
             "this is an extended expression, as for sed -E; remove the backslashes",
         )
     } else {

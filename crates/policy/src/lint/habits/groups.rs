@@ -21,6 +21,19 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             }
 
             for member in written_members(&word) {
+                let excluded = member
+                    .strip_prefix(b"!")
+                    .filter(|name| lint.host_classes.contains(&canonify(name)));
+                if let Some(host) = excluded
+                    && (line.values.len() > 1 || member.len() < word.len())
+                {
+                    let host = host.as_bstr();
+                    let message = format!(
+                        "!{host} in the group {} adds all other hosts, and removes none",
+                        line.name
+                    );
+                    lint.warn("group-pattern", pos, message, &format!("write -{host} to take it out"));
+                }
                 if let Some(hint) = hint_for(lint, member) {
                     let message = format!("'{}' in the group {} names no host", member.as_bstr(), line.name);
                     lint.warn("group-pattern", pos, message, &hint);
@@ -31,19 +44,27 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
+/// Whether a name is a class, a conjunction of classes, or the full name of a host that is listed by its short name.
+fn is_host_or_class(lint: &Lint<'_>, name: &[u8]) -> bool {
+    let is_class = |name: &[u8]| {
+        let class = canonify(name);
+        is_known(lint, class.as_bstr()) || lint.host_classes.contains(class.to_ascii_lowercase().as_bstr())
+    };
+    let short = name.split_str(".").next().unwrap_or_default();
+    let prefix = format!("{}_", canonify(short.to_ascii_lowercase()));
+    let has_domain = || {
+        lint.host_classes
+            .iter()
+            .any(|class| class.starts_with(prefix.as_bytes()))
+    };
+    is_class(name) || name.split_str(".").all(is_class) || (is_class(short) && !has_domain())
+}
+
 /// What to write instead of a member. `None` if the member is in order.
 fn hint_for(lint: &Lint<'_>, member: &[u8]) -> Option<String> {
     if let Some(names) = expanded(member) {
         // A range may leave room for further hosts, so one of them is enough.
-        let exists = |name: &BString| {
-            let first_label = name
-                .trim_start_with(|c| c == '-')
-                .split_str(".")
-                .next()
-                .unwrap_or_default();
-            let class = canonify(first_label);
-            is_known(lint, class.as_bstr()) || lint.host_classes.contains(class.to_ascii_lowercase().as_bstr())
-        };
+        let exists = |name: &BString| is_host_or_class(lint, name);
         let is_unknown = lint.is_closed && !member.starts_with(b"-") && !names.iter().any(exists);
         return is_unknown.then(|| "list its hosts in cfrun.hosts, or correct the range; leading zeros count".into());
     }

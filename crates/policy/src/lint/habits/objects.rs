@@ -25,6 +25,18 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             check_path(lint, path, pos);
         }
 
+        if is_copy_into_directory(rule) {
+            let message = format!(
+                "{} would replace the directory of dest=, not be put into it",
+                rule.promiser
+            );
+            lint.warn(
+                "foreign-attribute",
+                &rule.pos,
+                message,
+                "end dest= in the name of the file",
+            );
+        }
         if rule.section == Section::Copy
             && let Some(attr) = rule.attrs.get("force")
             && validate::is_one_of(attr.value.as_bstr(), &["no", "false", "off"])
@@ -34,6 +46,14 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             lint.warn("foreign-attribute", &attr.pos, message, hint);
         }
     }
+}
+
+/// Whether a copy has a source such as `a.conf`, and a destination that ends in a slash, as for cp(1).
+fn is_copy_into_directory(rule: &Rule) -> bool {
+    let name = rule.promiser.rsplit_str("/").next().unwrap_or_default();
+    let is_file = name.len() > 2 && name.contains(&b'.') && !name.ends_with(b")");
+    let is_tree = rule.attrs.get("recurse").is_some() || rule.has_class_dirs();
+    rule.section == Section::Copy && is_file && !is_tree && rule.destination().is_some_and(|path| path.ends_with(b"/"))
 }
 
 fn acts_on_path(section: Section) -> bool {
@@ -94,6 +114,24 @@ pub fn rejected_form(rule: &Rule, context: &Context) -> Option<Finding> {
             _ => "write the whole path; ~ is not expanded",
         };
         return finding(&rule.pos, format!("'{object}' is not an absolute path"), hint);
+    }
+
+    if rule.section == Section::Packages && !object.contains(&b'$') && object.find_byteset(b", \t").is_some() {
+        let hint = "write a rule for each package, or name a list of values";
+        return finding(&rule.pos, format!("invalid package name '{object}'"), hint);
+    }
+    // The value of `"$(command)"` is quoted as one word.
+    let program = dsau_base::sys::process::split(&object)
+        .into_iter()
+        .next()
+        .unwrap_or_default();
+    if rule.section == Section::ShellCommands
+        && rule.origin.is_some()
+        && program.contains(&b' ')
+        && !program.starts_with(b"/")
+    {
+        let hint = "a value is one word; write the program in the rule, and a value for each argument";
+        return finding(&rule.pos, format!("'{program}' would be the name of the program"), hint);
     }
 
     for attr in &rule.attrs.0 {

@@ -11,7 +11,7 @@ use super::{inline_variables, names_value};
 use crate::substitution::condition::{Decider, Truth};
 use crate::substitution::quote::{Syntax, environment_variable, quote};
 use crate::substitution::reference::{Choice, Found, Resolver, Stop, pieces};
-use crate::values::layer::Secret;
+use crate::values::layer::{Kind, Node, Secret};
 use crate::values::origin::Origin;
 use crate::{Attr, Body, ClassExpr, Context, EditCommand, PolicyError, Pos, Rule, Section, WHEN, validate};
 
@@ -43,14 +43,23 @@ pub(super) fn repeat(rule: &Rule, context: &Context, decider: Decider<'_>) -> (R
         pos: &rule.pos,
         secrets: Vec::new(),
         is_set: false,
+        lists_of_parts: Vec::new(),
     };
     let made = repeater.each(&[], &mut Repeater::instance).map_err(|stop| match stop {
         Stop::Unset(message, hint) | Stop::Error(message, hint) => {
             PolicyError::new(repeater.pos, message).with_hint(hint)
         }
-        Stop::Choose(_) => PolicyError::new(repeater.pos, "a list cannot be used here"),
+        Stop::Choose(..) => PolicyError::new(repeater.pos, "a list cannot be used here"),
     });
     (made.map(|made| made.into_iter().flatten().collect()), repeater.is_set)
+}
+
+/// Whether a list repeats only this command of an edit.
+fn is_repeatable(command: &EditCommand) -> bool {
+    let starts = ["Append", "Prepend", "InsertLine", "DeleteLines", "WarnIf"];
+    let changes_lines =
+        starts.iter().any(|start| command.name.starts_with(start)) || command.name.contains("CommentLines");
+    changes_lines && !command.name.ends_with("IfNoLineMatching")
 }
 
 /// The state of turning one written rule into its instances.
@@ -66,6 +75,8 @@ struct Repeater<'v> {
     secrets: Vec<(String, Option<Secret>)>,
     /// A list in the destination of a copy has repeated the rule.
     is_set: bool,
+    /// The lists that repeat a part of the current instance.
+    lists_of_parts: Vec<&'v Node>,
 }
 
 /// Makes a rule, or a part of one, from the elements that are chosen so far.
@@ -80,7 +91,7 @@ impl<'v> Repeater<'v> {
             return Err(format!("the lists of this rule have more than {MAX_REPEATS} combinations").into());
         }
         let elements = match make(self, choices) {
-            Err(Stop::Choose(elements)) => elements,
+            Err(Stop::Choose(_, elements)) => elements,
             made => return made.map(|one| vec![one]),
         };
         let mut all = Vec::new();
@@ -101,11 +112,36 @@ impl<'v> Repeater<'v> {
         Ok(parts.into_iter().flatten().collect())
     }
 
+    /// The lists that the repeatable attributes and commands need next. A condition on their elements chooses among these parts, and
+    /// leaves the rule: without it, `purgekeys=` would not revoke the last key.
+    fn find_lists_of_parts(&mut self, choices: &[Choice<'v>]) -> Vec<&'v Node> {
+        let rule = self.rule;
+        let mut stops = Vec::new();
+        for attr in rule.attrs.0.iter().filter(|attr| REPEATABLE.contains(&attr.name)) {
+            stops.extend(self.attribute(attr, choices).err());
+        }
+        for command in self.edit_commands().iter().filter(|command| is_repeatable(command)) {
+            stops.extend(self.edit_command(command, choices).err());
+        }
+
+        // An empty table may as well be one of settings, in which the condition finds none.
+        let purges = ["purgekeys", "purgegroups"]
+            .iter()
+            .any(|name| rule.attrs.get(name).is_some());
+        let is_list = |node: &Node| purges || !matches!(&node.kind, Kind::Table(table) if table.is_empty());
+        let list_of = |stop| match stop {
+            Stop::Choose(list, _) if is_list(list) => Some(list),
+            _ => None,
+        };
+        stops.into_iter().filter_map(list_of).collect()
+    }
+
     fn decide(&mut self, choices: &[Choice<'v>]) -> Result<Truth, Stop<'v>> {
         if let Some(condition) = self.rule.conditions().next() {
             self.pos = condition.pos;
         }
-        self.decider.decide(self.rule, self.context, choices)
+        self.decider
+            .decide(self.rule, self.context, choices, &self.lists_of_parts)
     }
 
     /// The rule for one combination of elements. `None` if `when=` does not hold, or an empty list leaves the rule without its `filter=`
@@ -120,9 +156,12 @@ impl<'v> Repeater<'v> {
         };
         // Try the destination only to learn whether it needs a list.
         if let Some(attr) = destination {
-            self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(_)));
+            self.is_set |= matches!(self.attribute(attr, choices), Err(Stop::Choose(..)));
         }
 
+        if written.has_conditions() {
+            self.lists_of_parts = self.find_lists_of_parts(choices);
+        }
         match self.decide(choices)? {
             Truth::No => return Ok(None),
             Truth::Undecided => rule.class = rule.class.and(&ClassExpr::undecided()),
@@ -269,14 +308,6 @@ impl<'v> Repeater<'v> {
     }
 
     fn edit(&mut self, choices: &[Choice<'v>]) -> Result<Vec<EditCommand>, Stop<'v>> {
-        let is_repeatable = |command: &EditCommand| {
-            let is = |start: &str| command.name.starts_with(start);
-            (["Append", "Prepend", "InsertLine", "DeleteLines", "WarnIf"]
-                .into_iter()
-                .any(is)
-                || command.name.contains("CommentLines"))
-                && !command.name.ends_with("IfNoLineMatching")
-        };
         // Try the commands that cannot be repeated, and discard the results. If one has a list, `?` passes `Stop::Choose` up, so that the
         // whole rule is repeated.
         for command in self.edit_commands().iter().filter(|command| !is_repeatable(command)) {

@@ -330,6 +330,14 @@ impl<'a> Parser<'a> {
 
             if self.is_at_condition() {
                 attrs.extend(self.edit_condition());
+                if !commands.is_empty() {
+                    let message = "when= is for the whole file, so it must precede the commands".into();
+                    self.edit_error(
+                        pos,
+                        message,
+                        Some("give each condition a { … } group of its own".into()),
+                    );
+                }
                 continue;
             }
 
