@@ -22,7 +22,7 @@ pub struct SiteRules {
     pub expands_ranges: bool,
     /// A command needs no absolute path, and a colon in its arguments is text.
     pub has_shell_commands: bool,
-    /// The check reports what other tools would read differently: cfcheck(7), "Habits". A push names an edit whose file is missing.
+    /// The check reports what other tools would read differently: cfcheck(7), "Habits". A run names an edit whose file is missing.
     pub reports_habits: bool,
     /// While a host runs its last valid policy, it renders no template, because it has the values of that policy.
     pub holds_templates: bool,

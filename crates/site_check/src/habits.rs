@@ -1,7 +1,7 @@
 //! The findings under "Habits" in cfcheck(7). A site may have been pushed with them already, so each is an error only in the push that
 //! introduces it.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::host::{Host, Prepared};
@@ -53,24 +53,25 @@ impl Site {
         }
 
         (former.visit)(&mut |dir| {
-            let mut known = HashSet::new();
+            let mut known = Vec::new();
             if let Some(site) = dir.and_then(|dir| Site::read(dir, self.hosts.clone()).ok()) {
                 // A site that becomes strict has had its habits before, although nothing has reported them.
                 if !site.outline.site_rules().reports_habits {
                     return;
                 }
-                known.extend(site.habits().iter().map(|(finding, _)| key(finding)));
+                known.extend(site.habits().into_iter().map(|(finding, _)| finding));
                 // To remove the last value of a condition is a way to switch its rule off.
-                let conditions = site
-                    .survey()
-                    .main()
-                    .flat_map(|main| &main.rules)
-                    .flat_map(Rule::conditions);
-                known.extend(conditions.map(|condition| key(&undeclared(condition))));
+                let rules = site.survey().main().flat_map(|main| &main.rules);
+                known.extend(rules.flat_map(Rule::conditions).map(undeclared));
             }
 
-            for SiteFinding { finding, .. } in found.iter_mut() {
-                if is_open(finding) && !known.contains(&key(finding)) {
+            // Each old place excuses one finding, so a further copy of a habit is new.
+            let mut places = HashMap::<_, BTreeSet<_>>::new();
+            for finding in &known {
+                places.entry(key(finding)).or_default().insert(&finding.what.pos);
+            }
+            for SiteFinding { finding, .. } in found.iter_mut().filter(|one| is_open(&one.finding)) {
+                if places.get_mut(&key(finding)).and_then(BTreeSet::pop_first).is_none() {
                     finding.severity = Severity::Error;
                 }
             }

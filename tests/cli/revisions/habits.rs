@@ -23,6 +23,8 @@ const FINDINGS: &[(&str, &str, &str)] = &[
     ("classes: shop = ( web:db )", "group-pattern", "by spaces"),
     ("classes: shop = ( ~web.+ )", "group-pattern", "no wildcards"),
     ("classes: shop = ( web -web? )", "group-pattern", "no wildcards"),
+    ("classes: shop = ( web !db )", "group-pattern", "-db"),
+    ("copy: /motd dest=/etc/", "foreign-attribute", "name of the file"),
     ("classes: shop = ( web !web2 )", "group-pattern", "-web2"),
     ("classes: shop = ( web[1-2].invalid.org )", "group-pattern", "cfrun.hosts"),
     ("classes: shop = ( IsDefined(logs.target) )", "value-as-class", "when=logs.target"),
@@ -95,6 +97,7 @@ const ACCEPTED: &[&str] = &[
     "users: a state=locked when=$(tls)  a state=absent when=!tls",
     "shellcommands: \"true\"",
     "classes: shop = ( web[1-2].invalid ) rest = ( !web1 ) directories: shop|rest:: /x",
+    r#"editfiles: { /x ReplaceAll "pw=.*" With "pw=$6$abc" }"#,
     "alerts: \"no TLS\" when=!tls",
     "directories: /$(logs.other) when=!tls",
     r#"editfiles: { /x DeleteLinesMatching "^a\s.*" ReplaceAll "\.x" With "a & b" AppendIfNoSuchLine "printf 'a\n'" }"#,
@@ -166,7 +169,7 @@ fn habit_stops_only_the_push_that_introduces_it() {
 
     set_rules(&site, &format!("\n\n{old}"));
     site.cfrun(&[]).success().stderr(contains("[private-directory]"));
-    set_rules(&site, &format!("{old} \"mkdir /y\""));
+    set_rules(&site, &format!("{old}\n{old}"));
     site.cfrun(&[]).code(3);
 
     set_rules(&site, "directories: etc/x");

@@ -117,6 +117,8 @@ fn old_agent_gets_no_form_that_it_would_misread() {
     }
 
     is_refused("classes: app = ( web[1-2] )");
+    is_refused("classes: rack1 = ( web1 ) rack2 = ( web2 ) app = ( rack[1-2] )");
+    is_refused("classes: shop = ( web[1-2].$(domain) ) directories: shop:: /x");
     push("classes: app = ( web[0-1] web2 )").success();
     site.write("master_files/all/x.cftemplate", "{{upper host}}");
     is_refused("");

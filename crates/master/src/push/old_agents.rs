@@ -161,7 +161,7 @@ const LACKS: &[Lack] = &[
     },
     // An old agent would take a range for the name of another host.
     Lack {
-        message: "these hosts are named by a range in a group, but their dsau is too old for ranges",
+        message: "these hosts may be named by a range in a group, but their dsau is too old for ranges",
         remedy: "or write their names out",
         is_known: |report| report.knows_when,
         is_used: |uses| uses.outline.has_ranges(),

@@ -7,6 +7,7 @@ use bstr::BString;
 use super::members::first_class;
 use super::{KnownHost, Outline, PolicyFiles};
 use crate::classes::members::{expanded, written_members};
+use crate::substitution::reference::pieces;
 use crate::syntax::ast::{Assignment, Value};
 
 #[derive(Debug, Default)]
@@ -15,6 +16,8 @@ pub(super) struct Ranges {
     names: HashSet<BString>,
     /// A member has a variable that differs between hosts, so the text of any variable may be a member.
     has_variable_member: bool,
+    /// A range stands beside such a variable, or names classes. Any host may then be in it.
+    is_open: bool,
 }
 
 impl Ranges {
@@ -22,6 +25,8 @@ impl Ranges {
         for value in &line.values {
             if let Value::Word(word, _) = value {
                 self.has_variable_member |= word.contains(&b'$');
+                let is_range = |(piece, is_reference): &(&[u8], bool)| !is_reference && piece.contains(&b'[');
+                self.is_open |= word.contains(&b'$') && !word.starts_with(b"/") && pieces(word).iter().any(is_range);
                 self.add_word(word);
             }
         }
@@ -49,6 +54,13 @@ impl Outline {
             }
         }
 
+        let names = &self.ranges.names;
+        self.ranges.is_open |= self
+            .groups
+            .iter()
+            .any(|group| names.contains(&first_class(&group.assignment.name)))
+            || names.iter().any(|name| Outline::is_hard_class(name.as_ref()));
+
         if self.has_ranges() && !(self.site_rules().expands_ranges && files.may_have_ranges()) {
             self.ranges = Ranges::default();
         }
@@ -56,12 +68,12 @@ impl Outline {
 
     /// Whether a group has ranges, and they are expanded.
     pub fn has_ranges(&self) -> bool {
-        !self.ranges.names.is_empty()
+        self.ranges.is_open || !self.ranges.names.is_empty()
     }
 
-    /// Whether a range has the first label of one of the names of a host.
+    /// Names are compared by their first labels.
     pub fn may_be_in_range(&self, host: KnownHost<'_>) -> bool {
         let is_in_range = |name: &str| self.ranges.names.contains(&first_class(name.as_bytes()));
-        is_in_range(host.name) || host.aliases.iter().any(|alias| is_in_range(alias))
+        self.ranges.is_open || is_in_range(host.name) || host.aliases.iter().any(|alias| is_in_range(alias))
     }
 }

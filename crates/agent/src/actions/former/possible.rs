@@ -161,7 +161,7 @@ impl Possible {
 
         let mut possible = Possible::default();
         for (rule, applies) in outline.rules_of(&classes) {
-            // Values do not change between the runs of a revision, so this run has decided `when=` for all of them.
+            // Values are taken to be the same in all runs of a revision, as above; see BUGS in cfvalues(5).
             if is_switched_off(run, rule) {
                 continue;
             }

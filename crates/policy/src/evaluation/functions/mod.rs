@@ -139,8 +139,8 @@ impl Env<'_> {
     }
 }
 
-/// Requires that a command begins with an absolute path, unless the site is strict. A command that begins with an unknown reference, such as `$(bin)/ls`, is
-/// checked later. With a shell, the command may also begin with the `(` of a subshell.
+/// Requires that a command begins with an absolute path, unless the site is strict. A command that begins with an unknown reference, such
+/// as `$(bin)/ls`, is checked later. With a shell, the command may also begin with the `(` of a subshell.
 pub(crate) fn check_command(command: &BStr, shell: bool, context: &Context) -> Result<(), String> {
     if context.is_command(command) || command.starts_with(b"$") || (shell && command.starts_with(b"(")) {
         return Ok(());

@@ -141,7 +141,12 @@ fn pattern_in_text(command: &EditCommand) -> Option<Mistake> {
 
 fn back_reference(text: &[u8]) -> Option<Mistake> {
     let is_numbered = escaped(text).iter().any(u8::is_ascii_digit) || text.contains_str("\\g<");
-    let is_of_perl = text.windows(2).any(|pair| matches!(pair, [b'$', b'1'..=b'9'])) && text.find_iter("$").count() < 3;
+    // A password hash begins as `$6$`.
+    let is_of_perl = text.find_iter("$").any(|at| match &text[at + 1..] {
+        [b'1'..=b'9', b'$', b'1'..=b'9', ..] => true,
+        [b'1'..=b'9', rest @ ..] => !rest.starts_with(b"$") && !rest.starts_with(b"\\$"),
+        _ => false,
+    });
     let is_whole_match = text.trim_with(|c| "#;/ ".contains(c)) == b"&";
     if !is_numbered && !is_of_perl && !is_whole_match {
         return None;

@@ -1,5 +1,6 @@
 //! Members of groups that are written as patterns of an inventory or of the fan-out tools. They would name no host.
 
+use std::collections::HashSet;
 use std::net::Ipv6Addr;
 
 use bstr::{BString, ByteSlice};
@@ -8,10 +9,17 @@ use crate::canonify;
 use crate::classes::members::{MAX_NAMES, expanded, written_members};
 use crate::lint::Lint;
 use crate::lint::known_classes::is_known;
-use crate::syntax::ast::Value;
+use crate::syntax::ast::{Assignment, Value};
 
 pub(super) fn check(lint: &mut Lint<'_>) {
     let program = lint.program;
+    let lists_names =
+        |line: &&Assignment| line.groups && line.values.iter().all(|value| matches!(value, Value::Word(..)));
+    let groups: HashSet<_> = program
+        .assignments()
+        .filter(lists_names)
+        .map(|line| line.name.as_slice())
+        .collect();
     for line in program.assignments().filter(|line| line.groups) {
         for value in &line.values {
             let Value::Word(word, pos) = value else { continue };
@@ -23,7 +31,7 @@ pub(super) fn check(lint: &mut Lint<'_>) {
             for member in written_members(&word) {
                 let excluded = member
                     .strip_prefix(b"!")
-                    .filter(|name| lint.host_classes.contains(&canonify(name)));
+                    .filter(|name| lint.host_classes.contains(&canonify(name)) || groups.contains(name));
                 if let Some(host) = excluded
                     && (line.values.len() > 1 || member.len() < word.len())
                 {

@@ -48,10 +48,10 @@ pub(super) fn check(lint: &mut Lint<'_>) {
     }
 }
 
-/// Whether a copy has a source such as `a.conf`, and a destination that ends in a slash, as for cp(1).
+/// Whether the copy of a single file has a destination that ends in a slash, as for cp(1).
 fn is_copy_into_directory(rule: &Rule) -> bool {
     let name = rule.promiser.rsplit_str("/").next().unwrap_or_default();
-    let is_file = name.len() > 2 && name.contains(&b'.') && !name.ends_with(b")");
+    let is_file = !matches!(name, b"" | b".") && !name.ends_with(b")");
     let is_tree = rule.attrs.get("recurse").is_some() || rule.has_class_dirs();
     rule.section == Section::Copy && is_file && !is_tree && rule.destination().is_some_and(|path| path.ends_with(b"/"))
 }
