@@ -51,6 +51,11 @@ impl Finding {
         HABITS.contains(&self.check)
     }
 
+    /// Whether it is a habit that stops the push which introduces it. A directory that only its owner can enter may well be intended.
+    pub fn stops_first_push(&self) -> bool {
+        self.is_habit() && self.check != "private-directory"
+    }
+
     /// The suggestion of this finding, or else the general one of its check.
     pub fn hint(&self) -> &str {
         let general = || {

@@ -46,7 +46,9 @@ impl Site {
     /// Makes errors of the findings that one of the `former` revisions does not have.
     pub(super) fn raise_new_habits(&self, found: &mut [SiteFinding], former: Former<'_>) {
         let is_open = |finding: &Finding| {
-            finding.is_habit() && finding.severity == Severity::Warning && !unusable::CHECKS.contains(&finding.check)
+            finding.stops_first_push()
+                && finding.severity == Severity::Warning
+                && !unusable::CHECKS.contains(&finding.check)
         };
         if !found.iter().any(|one| is_open(&one.finding)) {
             return;

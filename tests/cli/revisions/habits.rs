@@ -9,7 +9,8 @@ const POLICY: &str = "classes: web = ( web1 web2 ) db = ( db1 )
     control: top = ( /var/opt/dsau/cfengine_master ) env = ( prod )
     copy: any:: $(top)/master_files dest=/ server=master classdirs=true
     shellcommands: any:: \"/bin/echo $(env) $(tls) $(logs.target) $(stage) $(allowed) $(command)\"\n";
-const VALUES: &str = "command = 'make all'\ntls = true\nlogs.target = 'x'\nstage = 'prod'\npeople.a = 1\nallowed = { dsau_derive = '{{people}}' }\n";
+const VALUES: &str = "command = 'make all'\ntls = true\nlogs.target = 'x'\nstage = 'prod'
+    people.a = 1\nallowed = { dsau_derive = '{{people}}' }\n";
 
 /// The rules, the name of the check, and a part of the message or the hint.
 #[rustfmt::skip]
@@ -161,16 +162,19 @@ fn forms_that_work_have_no_finding() {
 #[test]
 fn habit_stops_only_the_push_that_introduces_it() {
     let site = site();
-    let old = "shellcommands: \"mkdir /x\"";
+    let old = "shellcommands: \"source /x\"";
     set_rules(&site, old);
     check(&site).success().stderr(contains("warning: "));
-    site.cfrun(&[]).code(3).stderr(contains("[private-directory]"));
+    site.cfrun(&[]).code(3).stderr(contains("[shell-syntax]"));
     site.cfrun(&["--no-check"]).success();
 
     set_rules(&site, &format!("\n\n{old}"));
-    site.cfrun(&[]).success().stderr(contains("[private-directory]"));
+    site.cfrun(&[]).success().stderr(contains("[shell-syntax]"));
     set_rules(&site, &format!("{old}\n{old}"));
     site.cfrun(&[]).code(3);
+
+    set_rules(&site, "shellcommands: \"mkdir /x\"");
+    site.cfrun(&[]).success().stderr(contains("[private-directory]"));
 
     set_rules(&site, "directories: etc/x");
     check(&site).code(1).stderr(contains("[invalid-rule]"));

@@ -74,7 +74,7 @@ impl SiteTree {
         })
     }
 
-    /// The findings that stop the push which introduces them. In a test, they are in the first revision, and so stop nothing.
+    /// A line for each habit. In a test, they are in the first revision, and so stop nothing.
     pub(crate) fn habits(&self) -> Vec<String> {
         let problems = self.site.findings(dsau_site_check::Purpose::Check);
         let habits = problems
@@ -83,8 +83,13 @@ impl SiteTree {
             .filter(|finding| finding.is_habit());
         let line = |finding: &dsau_policy::Finding| {
             let what = &finding.what;
+            let verdict = if finding.stops_first_push() {
+                "a push would refuse"
+            } else {
+                "warning:"
+            };
             format!(
-                "a push would refuse {}: {} [{}]; {}",
+                "{verdict} {}: {} [{}]; {}",
                 what.pos,
                 what.message,
                 finding.check,
