@@ -291,8 +291,7 @@ fn push_ends_the_build_of_a_run_without_locks() {
 fn full_disk_gives_up_old_releases_but_not_the_way_back() {
     with_site(|case| {
         // The build has room while there are no more than this many releases.
-        let fits =
-            "test `ls /opt/crm.releases | wc -l` -le `cat /srv/room` || { echo No space left on device; false; }";
+        let fits = "test `ls /opt/crm.releases/*/version | wc -l` -le `cat /srv/room` || { echo No space left on device; false; }";
         case.rules(&format!("{BUILT} build=\"{fits}\""));
         let deploy = |version: &str, room: usize| {
             case.site.write("master_files/all/srv/room", &room.to_string());
