@@ -145,7 +145,7 @@ fn programs_are_found_by_a_fixed_path() {
     let client = client("", rules);
     let own = client.root().join("bin");
     fs::create_dir(&own).unwrap();
-    support::write_program(&own.join("touch"), "#!/bin/sh\nexit 1\n");
+    support::write_program(own.join("touch"), "#!/bin/sh\nexit 1\n");
     for _ in 0..2 {
         client.command(&["-K"]).env("PATH", &own).output().unwrap();
     }

@@ -23,7 +23,8 @@ const SHORT_POLICY_HEAD: &str = "\
 ## cf.main - what is done on the managed machines: cfagent.conf(5).
 ##
 ## 'csync_wizard --examples' lists ready-made rules, and 'csync_wizard --enable NAME' adds one here. An example ends at the next
-## empty line. Keep policyhost equal to the one in update.conf.
+## empty line. Keep policyhost equal to the one in update.conf. The site is in $(masterdir) on the master, and each machine has
+## its copy of the policy below $(work_dir).
 
 ";
 
