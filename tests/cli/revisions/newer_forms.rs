@@ -58,6 +58,15 @@ fn range_gives_a_role_and_a_push_names_who_loses_it() {
 }
 
 #[test]
+fn last_host_may_be_one_that_only_knows_itself() {
+    let site = site();
+    push(&site, "classes: app = ( FileExists(/etc/app) )").success();
+    push(&site, "")
+        .success()
+        .stderr(contains("no host will have the role app"));
+}
+
+#[test]
 fn revision_of_an_older_version_gains_no_readers() {
     let mut site = site();
     push(&site, "classes: app = ( web1 web[2-3] )").success();

@@ -451,8 +451,10 @@ impl Staging<'_> {
             if !list.hosts.iter().any(has_role) {
                 review.emptied_roles.push(role.clone());
             }
-            let hosts = Vec::from_iter(hosts);
-            review.warnings.push(Warning::LeftRole { role, hosts });
+            if !hosts.is_empty() {
+                let hosts = Vec::from_iter(hosts);
+                review.warnings.push(Warning::LeftRole { role, hosts });
+            }
         }
 
         // Who may read each directory depends only on the new tree.

@@ -149,7 +149,7 @@ pub(super) fn lost_role([old, new]: [&Side<'_>; 2]) -> Option<String> {
         .cloned()
 }
 
-/// The roles that some of these hosts have for certain, and no longer have.
+/// The roles that some of these hosts may have had, and no longer have. Each comes with the hosts that had it for certain.
 pub(super) fn leaving_roles([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>]) -> BTreeMap<String, BTreeSet<String>> {
     let mut leaving = BTreeMap::<_, BTreeSet<_>>::new();
     if old.site.outline.roles().is_empty() {
@@ -157,10 +157,14 @@ pub(super) fn leaving_roles([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>])
     }
 
     for host in hosts {
-        let had = old.roles_of(*host, Membership::Yes);
-        if !had.is_empty() {
-            for role in had.difference(&new.roles_of(*host, Membership::Unknown)) {
-                leaving.entry(role.to_string()).or_default().insert(host.name.into());
+        let possible = old.roles_of(*host, Membership::Unknown);
+        if possible.is_empty() {
+            continue;
+        }
+        for role in possible.difference(&new.roles_of(*host, Membership::Unknown)) {
+            let hosts = leaving.entry(role.to_string()).or_default();
+            if old.roles_of(*host, Membership::Yes).contains(role) {
+                hosts.insert(host.name.into());
             }
         }
     }
