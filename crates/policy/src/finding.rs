@@ -51,9 +51,9 @@ impl Finding {
         HABITS.contains(&self.check)
     }
 
-    /// Whether it is a habit that stops the push which introduces it. A directory that only its owner can enter may well be intended.
+    /// Whether it is a habit that stops the push which introduces it. The two exceptions may well be intended.
     pub fn stops_first_push(&self) -> bool {
-        self.is_habit() && self.check != "private-directory"
+        self.is_habit() && !["private-directory", "test-of-copy"].contains(&self.check)
     }
 
     /// The suggestion of this finding, or else the general one of its check.
@@ -93,6 +93,7 @@ const HABITS: &[&str] = &[
     "foreign-pattern",
     "shell-syntax",
     "private-directory",
+    "test-of-copy",
     "foreign-attribute",
     "invalid-rule",
     "unit-secret",
@@ -225,6 +226,10 @@ pub static CHECKS: &[Check] = &[
         "give the value a default, or declare it in role.toml",
     ),
     ("lost-keys", "add the key to the table from which the value is derived"),
+    (
+        "test-of-copy",
+        "put the command under the class of that file, such as etc_timezone_changed::, or under the define= of its copy",
+    ),
     ("back-reference", "write the new text out"),
     ("foreign-pattern", "cfagent.conf(5) describes the patterns"),
     ("shell-syntax", "commands run in /bin/sh"),

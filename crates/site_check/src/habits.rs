@@ -1,15 +1,20 @@
 //! The findings under "Habits" in cfcheck(7). A site may have been pushed with them already, so each is an error only in the push that
 //! introduces it.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::sync::Arc;
+
+use bstr::ByteSlice;
 
 use crate::host::{Host, Prepared};
 use crate::problem::SiteFinding;
 use crate::purpose::Former;
 use crate::{Site, unusable};
 use dsau_policy::data::undeclared;
-use dsau_policy::{Finding, Membership, Rule, Severity, habits, rejected_form};
+use dsau_policy::{Context, Finding, Membership, Pos, Rule, Severity, habits, rejected_form};
+use dsau_rules::BytesPath;
 
 /// What a finding is recognized by in another revision, where it may be in another line.
 fn key(finding: &Finding) -> (&'static str, Arc<str>, String) {
@@ -18,6 +23,16 @@ fn key(finding: &Finding) -> (&'static str, Arc<str>, String) {
         finding.what.pos.file.clone(),
         finding.what.message.clone(),
     )
+}
+
+/// The file of a test such as `unless="grep -q TEXT FILE"`, which has neither a negation nor a second command.
+fn tested_file<'r>(rule: &'r Rule, context: &Context) -> Option<(PathBuf, &'r Pos)> {
+    let attr = rule.attrs.get("unless")?;
+    let line = context.expand(attr.value.as_bstr());
+    let program = line.fields().next()?.rsplit_str("/").next()?;
+    let file = line.fields().last()?;
+    let is_simple = program == b"grep" && line.find_byteset(b"|&;<`").is_none() && file.starts_with(b"/");
+    is_simple.then(|| (file.as_bstr().as_path().into(), &attr.pos))
 }
 
 impl Site {
@@ -85,7 +100,16 @@ impl Host<'_> {
     /// A rule that the host has for certain, and that its agent would reject, is always an error.
     fn habits(&self, prepared: &Prepared) -> Vec<Finding> {
         let mut found = prepared.context.values().replaced_formulas();
+        let provided = LazyCell::new(|| self.provided_by(&[]));
         for rule in prepared.valid_rules() {
+            if let Some((path, pos)) = tested_file(rule, &prepared.context)
+                && provided.has(&path)
+            {
+                let path = path.display();
+                let message =
+                    format!("the site delivers {path} before this test reads it, so a change does not run the command");
+                found.push(Finding::warning("test-of-copy", pos, message, None));
+            }
             if let Some(finding) = rejected_form(rule, &prepared.context)
                 && self.holds(&rule.class) == Membership::Yes
             {

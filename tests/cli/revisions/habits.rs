@@ -72,6 +72,7 @@ const FINDINGS: &[(&str, &str, &str)] = &[
     ("classes: shop = ( ReturnsZero(ls /x | grep y) )", "shell-syntax", "ReturnsZeroShell"),
     ("shellcommands: systemctl daemon-reload", "site-error", "in quotes"),
     ("shellcommands: \"mkdir -p /srv/x\"", "private-directory", "umask=022"),
+    ("shellcommands: \"make\" unless=\"grep -q x /motd\"", "test-of-copy", "_changed::"),
     ("shellcommands: \"make\" creates=/x", "site-error", "unless="),
     ("shellcommands: \"make\" become=yes", "site-error", "owner="),
     ("shellcommands: \"make\" become_user=app", "site-error", "owner="),
