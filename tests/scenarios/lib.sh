@@ -196,5 +196,7 @@ release() { "$PROJECT/tests/scenarios/release" "$1"; }
 
 # install_version HOST TREE: replaces its files by those of an installation, as the package would.
 install_version() {
+    # The wizard takes this link as the sign of a version that knows routes.
+    lab sh "$1" 'rm -f /opt/dsau/sbin/cflink' </dev/null
     tar -c -C "$2" opt usr | lab sh "$1" 'tar -x -C / --keep-directory-symlink --no-overwrite-dir'
 }
