@@ -475,3 +475,23 @@ fn failed_formula_holds_the_templates() {
     site.push(&[]).failure();
     assert_eq!(site.on_disk("etc/limit"), "limit 512");
 }
+
+#[test]
+fn refused_file_is_not_listed_as_changed() {
+    let Some(site) = RoleSite::new() else { return };
+    site.write("roles/app/text", "new\n");
+    site.by_hand("refused", "old\n");
+    site.write(VALUES, "app.takeover = true");
+    let source = site.site.path("roles/app/text");
+    let copy = |name, command| {
+        let source = source.display();
+        format!("copy: {source} dest=$(root)/disk/{name} server={SERVER} type=checksum validate=\"{command} %s\"\n")
+    };
+    site.write(
+        RULES,
+        &(copy("refused", "grep -q never") + &copy("accepted", "grep -q new")),
+    );
+    let pushed = site.push(&["--changes"]).failure();
+    pushed.stdout(contains("accepted: c").and(contains("refused: content updated").not()));
+    assert_eq!([site.on_disk("refused"), site.on_disk("accepted")], ["old\n", "new\n"]);
+}

@@ -115,6 +115,8 @@ struct Reader {
     messages: Vec<BString>,
     /// The diffs in the text, by path.
     diffs: Vec<(String, Vec<BString>)>,
+    /// How many of `diffs` belong to promises that have ended.
+    concluded_diffs: usize,
     /// The last line of text belonged to a diff.
     is_in_diff: bool,
 }
@@ -161,6 +163,14 @@ impl Reader {
     fn promise(&mut self, promise: &Promise) {
         let lines = std::mem::take(&mut self.messages);
         let has_changed = promise.outcome == "repaired" || promise.objects.repaired > 0;
+        // A real run prints the diff of a file before it validates the file. Without the event of a change, it was not installed.
+        let mut diffs = self.diffs.split_off(self.concluded_diffs);
+        if self.is_real && promise.outcome == "failed" && (!has_changed || self.described.contains(&promise.action)) {
+            diffs.retain(|(path, _)| self.objects.contains(path));
+        }
+        self.diffs.extend(diffs);
+        self.concluded_diffs = self.diffs.len();
+
         let has_undescribed_change = has_changed && !self.described.contains(&promise.action);
         if promise.phase == "main" && has_undescribed_change && !lines.is_empty() {
             let title = String::new();
