@@ -100,6 +100,7 @@ const ACCEPTED: &[&str] = &[
     "shellcommands: \"true\"",
     "classes: shop = ( web[1-2].invalid ) rest = ( !web1 ) directories: shop|rest:: /x",
     r#"editfiles: { /x ReplaceAll "pw=.*" With "pw=$6$abc" }"#,
+    "shellcommands: \"'my program' $(stage)\" noabspath=true",
     "alerts: \"no TLS\" when=!tls",
     "directories: /$(logs.other) when=!tls",
     r#"editfiles: { /x DeleteLinesMatching "^a\s.*" ReplaceAll "\.x" With "a & b" AppendIfNoSuchLine "printf 'a\n'" }"#,

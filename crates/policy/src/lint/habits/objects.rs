@@ -127,6 +127,7 @@ pub fn rejected_form(rule: &Rule, context: &Context) -> Option<Finding> {
         .unwrap_or_default();
     if rule.section == Section::ShellCommands
         && rule.origin.is_some()
+        && rule.attrs.get("noabspath").is_none()
         && program.contains(&b' ')
         && !program.starts_with(b"/")
     {
