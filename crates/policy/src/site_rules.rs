@@ -22,8 +22,10 @@ pub struct SiteRules {
     pub expands_ranges: bool,
     /// A command needs no absolute path, and a colon in its arguments is text.
     pub has_shell_commands: bool,
-    /// The check reports what other tools would read differently: cfcheck(7), "Habits". A run names an edit whose file is missing.
+    /// The check reports what other tools would read differently: cfcheck(7), "Habits".
     pub reports_habits: bool,
+    /// A run says so if the file of an edit does not exist. Otherwise only a verbose run does.
+    pub names_missing_files: bool,
     /// While a host runs its last valid policy, it renders no template, because it has the values of that policy.
     pub holds_templates: bool,
 
@@ -76,6 +78,7 @@ impl SiteRules {
         expands_ranges: true,
         has_shell_commands: true,
         reports_habits: true,
+        names_missing_files: true,
         holds_templates: true,
         names_from_master: true,
         owners_by_name: true,

@@ -4,12 +4,13 @@ use std::fs;
 
 use support::agent::{Client, Ran};
 
+use super::values::{names, run, values as write_values};
+
 /// `StrictSite` comes last, where the wizard appends it.
 fn client(values: &str, rules: &str) -> Client {
     let client = Client::new();
     if !values.is_empty() {
-        fs::create_dir_all(client.work().join("values")).unwrap();
-        fs::write(client.work().join("values/all.toml"), values).unwrap();
+        write_values(&client, "all.toml", values);
     }
     client.policy(
         "cfagent.conf",
@@ -18,18 +19,8 @@ fn client(values: &str, rules: &str) -> Client {
     client
 }
 
-#[track_caller]
-fn run(client: &Client, status: i32) -> String {
-    let Ran { status: got, out, err } = client.run(&["-K", "-I", "--exit-status"]);
-    assert_eq!(got, status, "{out}\n{err}");
-    out + &err
-}
-
 fn made(client: &Client) -> String {
-    let entries = fs::read_dir(client.w()).unwrap();
-    let mut names = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
-    names.sort();
-    names.join(" ")
+    names(client, "").join(" ")
 }
 
 #[test]
@@ -114,8 +105,7 @@ fn doubt_is_an_error_and_never_false() {
         ("x = 1", "when=\"x == 1\"", "takes the name of a value"),
     ] {
         let client = client(values, &format!("directories: W/made {rules}"));
-        fs::create_dir(client.work().join("values/all")).unwrap();
-        fs::write(client.work().join("values/all/secret.age"), "age").unwrap();
+        write_values(&client, "all/secret.age", "age");
         let Ran { status, out, err } = client.run(&["-K"]);
         assert!(
             status != 0 && (out.clone() + &err).contains(expected),
@@ -186,7 +176,7 @@ fn host_expands_ranges_as_its_master_does() {
         ("name web2\n", ""),
     ] {
         let client = client("x = 1", rules);
-        fs::write(client.work().join("values/.host"), identity).unwrap();
+        write_values(&client, ".host", identity);
         run(&client, 0);
         assert_eq!(made(&client), expected, "{identity}");
     }
@@ -197,8 +187,7 @@ fn ordinary_words_are_not_masked() {
     let rules = r#"copy: W/t.cftemplate dest=W/out
                    shellcommands: "echo Main process exited: no answer from localhost; cat W/out""#;
     let client = client("x = 1", rules);
-    fs::create_dir(client.work().join("values/all")).unwrap();
-    fs::write(client.work().join("values/all/password"), "plainwords").unwrap();
+    write_values(&client, "all/password", "plainwords");
     let comment = "# each process ".repeat(12);
     client.file(
         "t.cftemplate",

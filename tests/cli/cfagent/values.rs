@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use support::agent::{Client, Ran};
 
-fn values(client: &Client, name: &str, text: &str) {
+pub(super) fn values(client: &Client, name: &str, text: &str) {
     let path = client.work().join("values").join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
@@ -20,13 +20,13 @@ fn client(all: &str, rules: &str) -> Client {
 }
 
 #[track_caller]
-fn run(client: &Client, status: i32) -> String {
+pub(super) fn run(client: &Client, status: i32) -> String {
     let Ran { status: got, out, err } = client.run(&["-K", "-I", "--exit-status"]);
     assert_eq!(got, status, "{out}\n{err}");
     out + &err
 }
 
-fn names(client: &Client, dir: &str) -> Vec<String> {
+pub(super) fn names(client: &Client, dir: &str) -> Vec<String> {
     let entries = fs::read_dir(client.w().join(dir)).unwrap();
     let mut names = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()));
     names.sort();

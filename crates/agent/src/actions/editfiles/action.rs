@@ -271,7 +271,7 @@ fn try_edit_file(
         if !options.auto_create {
             let name = save::name_of(&place.path);
             warn_missing(name.as_bstr(), blocks, &mut save::Machine::asking(run));
-            let level = if run.query.site_rules().reports_habits {
+            let level = if run.query.site_rules().names_missing_files {
                 Level::Inform
             } else {
                 Level::Verbose

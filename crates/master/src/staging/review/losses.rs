@@ -158,12 +158,15 @@ pub(super) fn leaving_roles([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'_>])
 
     for host in hosts {
         let possible = old.roles_of(*host, Membership::Unknown);
-        if possible.is_empty() {
+        let kept = new.roles_of(*host, Membership::Unknown);
+        if possible.is_subset(&kept) {
             continue;
         }
-        for role in possible.difference(&new.roles_of(*host, Membership::Unknown)) {
+
+        let certain = old.roles_of(*host, Membership::Yes);
+        for role in possible.difference(&kept) {
             let hosts = leaving.entry(role.to_string()).or_default();
-            if old.roles_of(*host, Membership::Yes).contains(role) {
+            if certain.contains(role) {
                 hosts.insert(host.name.into());
             }
         }
