@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `site_rules` | the behaviours of a strict site |
 //! | `role_paths` | what the paths below `roles` mean |
+//! | `adoption` | the paths whose files dsau takes for its own |
 //! | `release` | the paths of a built release |
 //! | `finding` | the names and severities of findings |
 //! | `ere` | POSIX extended regular expressions |
@@ -32,6 +33,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod adoption;
 mod classes;
 mod context;
 pub mod data;

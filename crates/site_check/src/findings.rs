@@ -53,6 +53,7 @@ impl Site {
             .errors()
             .into_iter()
             .chain(self.undecided_strict())
+            .chain(self.invalid_adoptions())
             .chain(self.download_errors());
         all.add(errors.map(site_error), &[]);
         all.add(self.tree.empty_secrets.clone(), &[]);
@@ -138,6 +139,14 @@ impl Site {
             .allowances
             .iter()
             .any(|allowance| allowance.covers(check, pos))
+    }
+
+    fn invalid_adoptions(&self) -> Vec<PolicyError> {
+        let mut errors = self.outline.invalid_adoptions();
+        for error in &mut errors {
+            error.pos.file = format!("inputs/{}", error.pos.file).into();
+        }
+        errors
     }
 
     fn undecided_strict(&self) -> Option<PolicyError> {

@@ -23,6 +23,7 @@
 //! | `deploying` | rules that rely on files which only a command brings |
 //! | `findings`, `allow` | the one list of findings and their severities; the comments that allow one |
 //! | `encrypted` | what a secret shows without the key |
+//! | `destinations` | where the copy rules of a host write |
 //! | `output` | the golden files of a host as it would install them |
 //! | `summary` | what a host gets, for cftest(1) |
 //! | `golden_files` | reading the tree of golden files, also for `--lint` |
@@ -33,6 +34,7 @@ mod allow;
 mod common;
 mod dead_links;
 mod deploying;
+mod destinations;
 mod downloads;
 mod encrypted;
 mod findings;
@@ -60,6 +62,7 @@ use std::rc::Rc;
 
 use bstr::{BString, ByteSlice};
 
+pub use destinations::HostCopy;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, HostName};
 use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
 use dsau_transfer::fsx::Kind;

@@ -18,6 +18,7 @@
 //!    `crates/policy/src/keywords`.
 //! 7. Write cases in `tests/cases/NAME.case`, a section in cfagent.conf(5), and an example in share/doc/cfengine/examples.md.
 
+mod adoption;
 mod alerts;
 mod checktimezone;
 mod copy;

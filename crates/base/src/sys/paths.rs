@@ -136,6 +136,11 @@ impl Paths {
         self.at("/var/opt/dsau/cfengine/records")
     }
 
+    /// The originals of adopted files.
+    pub fn adopted(&self) -> PathBuf {
+        self.work().join("adopted")
+    }
+
     /// Backups of csync_wizard.
     pub fn backups(&self) -> PathBuf {
         self.work().join("backups")

@@ -46,6 +46,9 @@ pub struct RunReport {
     /// The agent has the class `dsau_when`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_when: bool,
+    /// The agent obeys `AdoptPaths`, and `adopt` in `role.toml`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub knows_adoption: bool,
     /// The agent evaluates derived values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_derived_values: bool,

@@ -18,6 +18,7 @@ use dsau_base::template::{MAX_BYTES, uses_newer_helper};
 use dsau_base::text::normalized_host_name;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::facts::{CODENAME, DATABASES_CLASS, RELEASES_CLASS, ROLES_CLASS, WHEN_CLASS};
+use dsau_policy::role_description::RoleDescription;
 use dsau_policy::role_paths::{RolePart, RolePath, description_of_role};
 use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section, WHEN};
 
@@ -185,6 +186,25 @@ const LACKS: &[Lack] = &[
         is_used: |uses| !uses.with_newer_names.is_empty(),
         is_needed: Some(|uses, site, host| uses.is_any_served(&uses.with_newer_names, site, host)),
     },
+    // As the master, an old node would reject the declarations in its check.
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for adopted paths",
+        remedy: REPORT,
+        is_known: |report| report.knows_adoption,
+        is_used: |uses| uses.has_adoption(),
+        is_needed: None,
+    },
+    Lack {
+        message: "these hosts would adopt paths, but their dsau is too old for that",
+        remedy: REPORT,
+        is_known: |report| report.knows_adoption,
+        is_used: |uses| uses.has_adoption(),
+        is_needed: Some(|uses, site, host| {
+            let has_role = |role: &String| uses.adopting_roles.contains(role);
+            site.access(host).roles(uses.outline).any(has_role)
+                || uses.reads(WHEN_CLASS, site, host, |classes| uses.outline.may_adopt(classes))
+        }),
+    },
 ];
 
 /// The attributes of `releases:` that version 0.7 rejects.
@@ -207,6 +227,8 @@ struct Uses<'a> {
     with_initial: Vec<BString>,
     /// The roles that have a `role.toml`.
     described_roles: BTreeSet<&'a String>,
+    /// Those of them that adopt paths, and that some group has.
+    adopting_roles: BTreeSet<&'a String>,
     has_downloads: bool,
     /// A download has a key that version 0.6 rejects.
     has_newer_keys: bool,
@@ -227,6 +249,12 @@ impl<'a> Uses<'a> {
                 .get(*key)
                 .and_then(|file| contents.text(&file.digest, MAX_BYTES));
             text.is_some_and(|text| uses_newer_helper(&text) || text.contains_str(CODENAME))
+        };
+        let adopts = |role: &&String| {
+            let file = frozen.objects.get(&description_of_role(role));
+            let text = file.and_then(|file| contents.text(&file.digest, MAX_BYTES));
+            let description = text.and_then(|text| RoleDescription::parse("", &text).ok());
+            outline.uses_role(role) && description.is_some_and(|description| !description.adopt.is_empty())
         };
         let downloads = downloads::of_tree(staging.master(), frozen, outline);
 
@@ -252,6 +280,7 @@ impl<'a> Uses<'a> {
                 .iter()
                 .filter(|role| frozen.objects.contains_key(&description_of_role(role)))
                 .collect(),
+            adopting_roles: outline.roles().iter().filter(adopts).collect(),
             has_rebuild: frozen.rebuild.is_some(),
             has_downloads: !downloads.is_empty(),
             has_newer_keys: downloads
@@ -264,6 +293,10 @@ impl<'a> Uses<'a> {
                 .map(|(path, _)| path)
                 .collect(),
         }
+    }
+
+    fn has_adoption(&self) -> bool {
+        self.outline.has_adoption() || !self.adopting_roles.is_empty()
     }
 
     fn has_newer_releases(&self) -> bool {

@@ -103,6 +103,7 @@ pub(crate) static LISTS: &[&str] = &[
     "actionsequence",
     "addclasses",
     "addinstallable",
+    "adoptpaths",
     "allowredefinitionof",
     "autodefine",
     "copylinks",

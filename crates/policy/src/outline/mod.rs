@@ -5,6 +5,7 @@
 //! A guard is a condition under which a host reads a statement: its predicate, such as `web::`, or that of an import which leads to it.
 //! A constant is a variable that is assigned one text without any guard.
 
+mod adoption;
 mod classes;
 mod commands;
 mod dependencies;

@@ -38,6 +38,8 @@ pub struct RoleDescription {
     /// In the order of the file.
     pub values: Vec<DeclaredValue>,
     pub takeover: Vec<Takeover>,
+    /// Absolute paths with wildcards; see [`crate::adoption`].
+    pub adopt: Vec<String>,
     pub left_behind: Vec<Probe>,
 }
 

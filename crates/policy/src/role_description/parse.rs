@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{DeclaredValue, Pattern, Probe, RoleDescription, Systems, TakenFiles, Takeover, ValueType};
 use crate::values::layer::{Kind, Layer, Node, Table, UNSET};
-use crate::{PolicyError, Pos, canonify};
+use crate::{PolicyError, Pos, adoption, canonify};
 use dsau_base::text::did_you_mean;
 
 type Parsed<T> = Result<T, PolicyError>;
@@ -18,7 +18,15 @@ impl RoleDescription {
             return Err(PolicyError::new(pos, format!("unknown key '{UNSET}'")));
         }
 
-        let known = ["version", "summary", "systems", "values", "takeover", "left_behind"];
+        let known = [
+            "version",
+            "summary",
+            "systems",
+            "values",
+            "takeover",
+            "adopt",
+            "left_behind",
+        ];
         let top = Fields::checked(&layer.table, &known)?;
         Ok(RoleDescription {
             version: top.optional("version", line)?,
@@ -26,6 +34,7 @@ impl RoleDescription {
             systems: top.optional("systems", systems)?,
             values: top.optional("values", declared_values)?.unwrap_or_default(),
             takeover: top.each("takeover", takeover)?,
+            adopt: top.each("adopt", adopted_path)?,
             left_behind: top.each("left_behind", probe)?,
         })
     }
@@ -131,6 +140,14 @@ fn absolute_path(key: &str, node: &Node) -> Parsed<String> {
             &node.pos,
             format!("the path '{path}' is not absolute"),
         ));
+    }
+    Ok(path)
+}
+
+fn adopted_path(key: &str, node: &Node) -> Parsed<String> {
+    let path = absolute_path(key, node)?;
+    if !adoption::is_valid(path.as_bytes()) {
+        return Err(PolicyError::new(&node.pos, format!("invalid path '{path}'")));
     }
     Ok(path)
 }

@@ -11,6 +11,7 @@ use super::ast::{Assignment, Call, Stmt, Value};
 use super::lexer::Cursor;
 use super::parse::Parsed;
 use super::source::Source;
+use crate::adoption::ADOPT_PATHS;
 use crate::classes::hard_classes::{Shape, shape};
 use crate::keywords::builtin_variables;
 use crate::role_paths::local_name;
@@ -201,6 +202,11 @@ impl RoleScope<'_> {
                 &group.pos,
                 format!("a role cannot define the group {}", group.name),
                 "groups belong in inputs; a role's own classes come from functions and from classes of the system",
+            ),
+            Stmt::Assign(one) if !one.groups && is_among(&one.name, &[ADOPT_PATHS]) => (
+                &one.pos,
+                format!("a role cannot change the setting {}", one.name),
+                "list the paths under 'adopt' in its role.toml",
             ),
             Stmt::Assign(one) if !one.groups && is_setting(&one.name) && !announces_classes(one) => (
                 &one.pos,

@@ -57,6 +57,7 @@ impl Recorder {
             knows_releases: true,
             knows_databases: true,
             knows_when: true,
+            knows_adoption: true,
             knows_derived_values: true,
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()

@@ -339,7 +339,12 @@ impl<'a> Results<'a> {
         if let Some(revisions) = &self.revisions
             && self.has_closing_line
         {
-            stderr_line(&format!("cfrun: {}: {}", revisions.title(), self.shown_summary()));
+            let staying = revisions.staying_files();
+            stderr_line(&format!(
+                "cfrun: {}: {}{staying}",
+                revisions.title(),
+                self.shown_summary()
+            ));
         }
         if (options.exit_status && !failed.is_empty()) || self.has_withheld {
             Exit::Failed

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::calls::CallResult;
 use super::outcome::names;
+use dsau_agent::adoptable_file;
 use dsau_agent::event::program_of;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
@@ -15,6 +16,7 @@ use dsau_master::Master;
 use dsau_master::fleet::{Archive, NewestReports};
 use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
+use dsau_policy::adoption::ADOPT_PATHS;
 use dsau_transfer::fsx::Revision;
 
 /// The line for hosts whose dsau is too old to revert a revision exactly.
@@ -187,6 +189,21 @@ impl<'a> Revisions<'a> {
         }
         for line in self.remains_lines(self.is_rollback) {
             stderr_line(&format!("cfrun: {line}"));
+        }
+        if let Some(file) = self.remains.keys().find_map(|line| adoptable_file(line)) {
+            stderr_line(&format!(
+                "  hint: such a file is still in effect; to remove it, adopt it and push again: control: any:: {ADOPT_PATHS} = ( {file} )"
+            ));
+        }
+    }
+
+    /// `; 2 withdrawn files stay in place`, to follow the closing line. It counts those that an adoption would remove.
+    pub fn staying_files(&self) -> String {
+        let files = BTreeSet::from_iter(self.remains.keys().filter_map(|line| adoptable_file(line)));
+        match files.len() {
+            0 => String::new(),
+            1 => "; 1 withdrawn file stays in place".into(),
+            count => format!("; {count} withdrawn files stay in place"),
         }
     }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::named;
 use super::possible::Possible;
 use crate::action::Promises;
+use crate::actions::adoption;
 use crate::actions::removal::{self, Candidate, Cause, Remover};
 use crate::records::ledger::{Copied, Named};
 use crate::records::leftovers::Subject;
@@ -24,7 +25,7 @@ pub(super) fn find(run: &Run<'_>, possible: &mut Possible) -> io::Result<Vec<(Pa
         .flat_map(|to| run.query.iterate(to))
         .collect();
 
-    removal::select(&run.effects.ledger, |path, entry| {
+    let mut former = removal::select(&run.effects.ledger, |path, entry| {
         // A copy has provided it in this run. Or one has failed, which may be its new source.
         if observed.provided.contains(path) || destinations_of_failed.iter().any(|to| path.starts_with(to.as_path())) {
             return false;
@@ -32,7 +33,27 @@ pub(super) fn find(run: &Run<'_>, possible: &mut Possible) -> io::Result<Vec<(Pa
         // The host has left its class. Or the copy that installed it has not run, and no other run may copy to its path.
         observed.of_left_classes.contains(path)
             || (!observed.providers.contains(&entry.provider) && !possible.may_copy(path, is_of_class_dir(entry)))
-    })
+    })?;
+
+    for path in adopted_leftovers(run) {
+        if !observed.provided.contains(&path) && run.effects.ledger.get(&path)?.is_none() {
+            former.push((path, Copied::default()));
+        }
+    }
+    Ok(former)
+}
+
+/// The files that were left behind, and have been adopted since. Most of them have lost their entries in the ledger.
+fn adopted_leftovers(run: &Run<'_>) -> Vec<PathBuf> {
+    let adopted = adoption::declared(&run.query);
+    let was_adopted = false;
+    let progress = run.effects.ledger.progress();
+    progress
+        .leftovers
+        .iter()
+        .filter_map(|leftover| leftover.subject.path())
+        .filter(|path| adopted.adopts(path, was_adopted))
+        .collect()
 }
 
 fn is_of_class_dir(entry: &Copied) -> bool {

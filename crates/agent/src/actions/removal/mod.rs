@@ -7,17 +7,18 @@ mod verdict;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::actions::adoption;
 use crate::changes::undo::PackageOwners;
 use crate::changes::{At, Operation};
 use crate::records::ledger::{Copied, Ledger};
 use crate::records::leftovers::Subject;
 use crate::run::FileChange;
 use crate::services::{Intent, Spec};
-use crate::{BytesPath, Job, Level, Outcome, Run};
+use crate::{Job, Level, Outcome, Run};
 use dsau_policy::Rule;
-use dsau_transfer::fsx::{Backup, Place, canonical};
+use dsau_transfer::fsx::Place;
 use units::Units;
-use verdict::{Verdict, decide, is_destination};
+use verdict::{Verdict, decide, is_adopted, is_destination};
 
 /// An object of the ledger that no copy provides any more.
 pub struct Candidate {
@@ -115,6 +116,9 @@ impl Remover {
             run.effects.ledger.progress().leave(Subject::file(path), &why);
             return Ok(Verdict::Needed);
         }
+        if !is_dir && is_adopted(run, path, entry) {
+            keep_originals(run, at, entry)?;
+        }
         if is_thorough {
             remove_backups(run, path, entry)?;
         }
@@ -175,15 +179,20 @@ fn report_spared(run: &mut Run<'_>, Candidate { path, cause, entry }: &Candidate
     }
 }
 
+/// Keeps what is not dsau's own of an adopted file that is about to be removed.
+fn keep_originals(run: &Run<'_>, At { dir, name, path }: At<'_>, entry: &Copied) -> io::Result<()> {
+    if !entry.is_adopted {
+        adoption::begin(run, path, entry)?;
+    }
+    match dir.look(name)? {
+        Some(meta) if !entry.is_unchanged(dir, name, &meta)? => adoption::keep(run, dir, name, path),
+        _ => Ok(()),
+    }
+}
+
 /// Removes the backups of a file that are unchanged copies too. They would keep the content that the host is to lose.
 fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
-    let beside = Backup::beside(path).path_beside();
-    let in_repository = match (run.query.repository(None), &beside) {
-        (Some((dir, separator)), Some(beside)) => Some(dir.join(canonical(beside, separator).as_path())),
-        _ => None,
-    };
-    let hidden = Backup::beside(path).hidden_path();
-    for backup in beside.iter().chain(&in_repository).chain([&hidden]) {
+    for backup in &adoption::backups_of(&run.query, path) {
         // The repository may not exist. In a dry run, the backup must be both in the plan and on the disk.
         if let Ok(place) = run.effects.files.place(backup)
             && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))

@@ -7,16 +7,18 @@ use std::rc::Rc;
 use bstr::{BString, ByteSlice};
 use nix::unistd::User;
 
+use crate::actions::adoption;
 use crate::changes::At;
 use crate::changes::undo::PackageOwners;
 use crate::records::ledger::Copied;
+use crate::records::leftovers::{CHANGED_ON_HOST, EXISTED_BEFORE};
 use crate::{BytesPath, Run};
 use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::Meta;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is an unchanged copy, or an empty directory.
+    /// It is an unchanged copy, an adopted file, or an empty directory.
     Remove { is_dir: bool },
     /// It does not exist, is a directory that has other uses, or now belongs to another action.
     Gone,
@@ -81,20 +83,32 @@ fn reason_to_keep(
     entry: &Copied,
 ) -> io::Result<Option<String>> {
     let At { dir, name, path } = at;
+    let owner = || {
+        packages
+            .of(path)
+            .map(|package| format!("it belongs to the package {package}"))
+    };
+    if is_adopted(run, path, entry) && (meta.is_file() || meta.is_link()) {
+        return Ok(owner());
+    }
     if !entry.created {
-        return Ok(Some("it existed before it was first copied".into()));
+        return Ok(Some(EXISTED_BEFORE.into()));
     }
 
     // In the preview of a rollback, the file may only be planned. Then there is nothing on the disk to compare.
     if dir.look(name)?.is_some() && !entry.is_unchanged(dir, name, meta)? {
-        return Ok(Some("it was changed on this host".into()));
+        return Ok(Some(CHANGED_ON_HOST.into()));
     }
 
     if !run.query.site_rules().removes_former {
         return Ok(None);
     }
-    let package = packages.of(path);
-    Ok(package.map(|package| format!("it belongs to the package {package}")))
+    Ok(owner())
+}
+
+/// The revision that withdraws a file may also be the first to adopt it.
+pub fn is_adopted(run: &Run<'_>, path: &Path, entry: &Copied) -> bool {
+    adoption::declared(&run.query).adopts(path, entry.is_adopted)
 }
 
 /// Whether a path is the destination of a copy rule that could hold, among the rules that `counts` accepts.

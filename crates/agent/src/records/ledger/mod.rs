@@ -39,6 +39,9 @@ pub struct Copied {
     pub from: String,
     /// The path was free when a copy first wrote it.
     pub created: bool,
+    /// The site or a role has adopted it, so it is removed like a created one; see `actions/adoption`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_adopted: bool,
     /// The digests of the content of a file or of the target of a link, the newest first.
     digests: Vec<String>,
     /// It is a directory now. The digests stay, because a service may revert the change of type.

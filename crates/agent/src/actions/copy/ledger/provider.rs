@@ -3,6 +3,7 @@
 
 use std::io;
 
+use crate::actions::adoption;
 use crate::actions::copy::context::CopyContext;
 use crate::actions::copy::source::class_paths;
 use crate::actions::copy::source::items::{Item, Items};
@@ -95,6 +96,7 @@ impl Provider {
             ledger.observed.borrow_mut().provided.reserve(items.len());
         }
 
+        let adopted = adoption::declared(&run.query);
         let mut has_changed = false;
         for item in items.iter().filter(is_recorded) {
             let path = copy.target_path(item.rel);
@@ -103,6 +105,7 @@ impl Provider {
                 old.provider == self.name
                     && old.from == from
                     && !old.is_dir
+                    && old.is_adopted == adopted.adopts(&path, old.is_adopted)
                     && old.is_member == item.is_member()
                     && item.entry.digest.is_some_and(|digest| old.is_newest(&digest))
             };
@@ -142,6 +145,11 @@ impl Provider {
 
                 let mut entry = old.unwrap_or_default();
                 let is_same_content = digest.is_some_and(|digest| entry.is_newest(&digest));
+                let is_adopted = item.entry.kind != Kind::Dir && adopted.adopts(&path, entry.is_adopted);
+                if is_adopted && !entry.is_adopted && !is_new {
+                    adoption::begin(run, &path, &entry)?;
+                }
+                entry.is_adopted = is_adopted;
                 entry.provider = self.name.clone();
                 entry.from = from.clone();
                 entry.note(is_new, digest);

@@ -1,0 +1,42 @@
+//! The assignments of `AdoptPaths` in an outline.
+
+use super::imports::Guard;
+use super::{HostClasses, Membership, Outline};
+use crate::PolicyError;
+use crate::adoption::{ADOPT_PATHS, is_valid};
+use crate::syntax::ast::{Assignment, Value};
+
+impl Outline {
+    fn adoptions(&self) -> impl Iterator<Item = &(Assignment, Vec<Guard>)> {
+        self.assignments
+            .iter()
+            .filter(|(assignment, _)| assignment.name.eq_ignore_ascii_case(ADOPT_PATHS.as_bytes()))
+    }
+
+    pub fn has_adoption(&self) -> bool {
+        self.adoptions().next().is_some()
+    }
+
+    /// Whether the site may adopt paths on this host.
+    pub fn may_adopt(&self, host: &HostClasses<'_>) -> bool {
+        self.adoptions()
+            .any(|(_, guards)| host.passes_all(guards) != Membership::No)
+    }
+
+    /// The words that would adopt nothing. Their files are named as in `inputs`.
+    pub fn invalid_adoptions(&self) -> Vec<PolicyError> {
+        let mut errors = Vec::new();
+        for (assignment, _) in self.adoptions() {
+            for value in &assignment.values {
+                if let Value::Word(word, _) | Value::Text(word, _) = value
+                    && !word.starts_with(b"$")
+                    && !is_valid(word)
+                {
+                    let error = PolicyError::new(&assignment.pos, format!("invalid path '{word}' in {ADOPT_PATHS}"));
+                    errors.push(error.with_hint(Some("write absolute paths, with blanks between them".into())));
+                }
+            }
+        }
+        errors
+    }
+}
