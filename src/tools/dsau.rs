@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::Args;
 use clap_complete::Shell;
 
-use super::fan::spellings;
+use super::fan::{password_keeper, spellings};
 use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
 
@@ -42,6 +42,10 @@ fn find(name: &OsStr) -> Option<&'static Tool> {
 
 /// Runs the tool that the arguments name.
 pub fn dispatch(args: &[OsString]) -> Exit {
+    if args.first().is_some_and(|name| password_keeper::is_keeper(name)) {
+        return password_keeper::serve().map_or(Exit::Failed, |()| Exit::Done);
+    }
+
     dsau_base::sys::environment::correct_home();
     // A spelling is the name of a similar tool, such as pdsh, whose options are translated.
     match args.first().and_then(|name| find(name)) {

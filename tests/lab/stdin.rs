@@ -111,7 +111,9 @@ fn sudo_password_is_never_visible() {
                 assert!(ran.out.contains(&format!("{host}: root\r\n")), "{way}: {}", ran.all());
             }
             assert!(!ran.out.contains("pw7Kq2"));
-            assert_eq!(lab.read("master", "/root/started").lines().count(), count, "{way}");
+            // Without a shared connection, the question whether sudo needs a password takes a login of its own.
+            let logins = if way == "--no-mux" { 2 * count } else { count };
+            assert_eq!(lab.read("master", "/root/started").lines().count(), logins, "{way}");
             // Processes of root end too, although the user who started them may not kill them.
             gone(lab, "sleep 3201");
             assert_eq!(lab.ok("master", look), "", "{way}");

@@ -222,17 +222,21 @@ impl Targets {
             return Ok(());
         }
 
-        let prober = Prober {
+        let prober = self.prober(gateways, stop, sudo);
+        let paths = Paths::from_env();
+        let chosen = prober.choose(&self.hosts, &super::master::recorded_logins(&paths), &paths);
+        self.logins.replace(chosen.map_err(super::cannot_run)?);
+        Ok(())
+    }
+
+    pub fn prober<'a>(&'a self, gateways: &'a [Host], stop: &'a StopSignals, sudo: SudoUse) -> Prober<'a> {
+        Prober {
             ssh: &self.ssh,
             gateways,
             options: &self.options,
             stop,
             sudo,
-        };
-        let paths = Paths::from_env();
-        let chosen = prober.choose(&self.hosts, &super::master::recorded_logins(&paths), &paths);
-        self.logins.replace(chosen.map_err(super::cannot_run)?);
-        Ok(())
+        }
     }
 
     pub fn login(&self, host: &Host) -> Login {

@@ -273,7 +273,12 @@ impl Prober<'_> {
         let command = [command.into()].into();
         let job = |search: &Search<'_>| search.login.job(self.ssh, search.host, &command, Input::Nothing);
         let jobs: Vec<Job> = searches.iter().map(job).collect();
-        let may_be_asked = searches.iter().any(|search| self.ssh.may_be_asked(&search.host.name));
+        self.run(&jobs)
+    }
+
+    /// Runs short commands that change nothing, and discards their output.
+    pub fn run(&self, jobs: &[Job]) -> io::Result<Vec<Report>> {
+        let may_be_asked = jobs.iter().any(|job| self.ssh.may_be_asked(&job.host.name));
         let connect_seconds = if may_be_asked {
             PROMPT_SECONDS
         } else {
@@ -286,9 +291,9 @@ impl Prober<'_> {
             ..self.options.clone()
         };
         if self.gateways.is_empty() {
-            run(&jobs, &options, Some(self.stop), &mut Discard)
+            run(jobs, &options, Some(self.stop), &mut Discard)
         } else {
-            relay::run(&jobs, self.gateways, self.ssh, &options, Some(self.stop), &mut Discard)
+            relay::run(jobs, self.gateways, self.ssh, &options, Some(self.stop), &mut Discard)
         }
     }
 }

@@ -23,7 +23,7 @@ use super::reports::{OtherArguments, ReportOptions};
 use super::target_options::TargetOptions;
 use super::targets::{GroupsOf, Targets};
 use super::{cannot_run, cannot_write};
-use super::{password_prompt, reports, split_list};
+use super::{password_prompt, reports, split_list, sudo_password};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::hosts::{self, Host};
@@ -75,7 +75,7 @@ struct Options {
     #[arg(long, value_name = "N", require_equals = true, value_parser = value_parser!(u32).range(1..),
         conflicts_with_all = ["per_host", "rcopy", "recon", "sudo", "sudo_user"])]
     tree: Option<Option<u32>>,
-    /// Read and write on the hosts as root; the password of sudo is asked for once
+    /// Read and write on the hosts as root; a password that sudo needs is asked for once
     #[arg(long)]
     sudo: bool,
     /// As --sudo, but read and write as this user, whom root becomes
@@ -112,14 +112,19 @@ struct SudoAccess {
 }
 
 /// Asks for the password if the options need it. `paths`: those on the hosts.
-fn sudo<'p>(options: &Options, mut paths: impl Iterator<Item = &'p [u8]>) -> Result<Option<Sudo>, Fail> {
+fn sudo<'p>(
+    options: &Options,
+    targets: &Targets,
+    stop: &StopSignals,
+    mut paths: impl Iterator<Item = &'p [u8]>,
+) -> Result<Option<Sudo>, Fail> {
     if !options.sudo && options.sudo_user.is_none() {
         return Ok(None);
     }
     let tool = if options.rcopy { "ccp --rcopy" } else { "ccp" };
     Ok(Some(Sudo {
         task: format!("{tool} {}", options.paths.join(OsStr::new(" ")).display()),
-        password: password_prompt::ask_for_sudo()?,
+        password: sudo_password::for_hosts(targets, &[], stop)?,
         user: options.sudo_user.clone(),
         needs_home: paths.any(|path| !path.starts_with(b"/")),
     }))
@@ -281,7 +286,12 @@ fn copy_all(
     let all = transfers(options, paths)?;
     say_where(options, targets, paths, &all);
     let mut access = SudoAccess {
-        sudo: sudo(options, all.iter().map(|transfer| transfer.target.as_slice()))?,
+        sudo: sudo(
+            options,
+            targets,
+            stop,
+            all.iter().map(|transfer| transfer.target.as_slice()),
+        )?,
         refused: HashSet::new(),
     };
     for transfer in all {

@@ -61,7 +61,8 @@ pub(super) fn run(
     )
     .map_err(|e| Fail::new(Exit::Failed, directory.as_bytes().as_bstr()).because(e))?;
 
-    let (command, input) = download.start(sudo(options, sources.iter().map(|source| source.as_bytes()))?.as_ref());
+    let (command, input) =
+        download.start(sudo(options, targets, stop, sources.iter().map(|source| source.as_bytes()))?.as_ref());
     let command = command.into();
     let job = |host| targets.job(host, &command, input.clone());
     let jobs: Vec<Job> = targets.hosts.iter().map(job).collect();

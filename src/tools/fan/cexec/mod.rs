@@ -25,7 +25,7 @@ use super::exit_status::StatusRule;
 use super::output::Headers;
 use super::reports::OtherArguments;
 use super::targets::Targets;
-use super::{cannot_run, chosts, reports, split_list};
+use super::{cannot_run, chosts, reports, split_list, sudo_password};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::hosts;
@@ -186,6 +186,11 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         targets.options.patience = retries;
     }
 
+    let stop = StopSignals::catch().map_err(cannot_run)?;
+    if let Some(password) = &mut wrap.sudo {
+        *password = sudo_password::for_hosts(&targets, &gateways, &stop)?;
+    }
+
     let invocation = Invocation {
         prog: profile.prog,
         options: &options,
@@ -213,7 +218,7 @@ pub(super) fn run(args: &[OsString], profile: &CompatProfile) -> Result<Exit, Fa
         },
         groups: profile.groups.clone(),
         reports_dir,
-        stop: StopSignals::catch().map_err(cannot_run)?,
+        stop,
     };
 
     let may_gather = true;

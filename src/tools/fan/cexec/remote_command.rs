@@ -7,7 +7,6 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::tools::fan::password_prompt;
 use crate::tools::fan::targets::Targets;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::{self, Host};
@@ -34,7 +33,7 @@ pub struct CommandOptions {
     /// Run the command in this directory of the host
     #[arg(long, value_name = "DIR")]
     chdir: Option<OsString>,
-    /// Run the command as root; the password of sudo is asked for once
+    /// Run the command as root; a password that sudo needs is asked for once
     #[arg(long, conflicts_with = "stdin")]
     sudo: bool,
     /// As --sudo, but run the command as this user, whom root becomes
@@ -50,7 +49,7 @@ pub struct CommandOptions {
 }
 
 /// Returns the wrapper, which is all that surrounds the command on a host (script, variables, directory and sudo), and the local path
-/// of the script. Options win over `retried`, the report of the run that `--retry` repeats.
+/// of the script. Options win over `retried`, the report of the run that `--retry` repeats. The password of sudo is left empty.
 pub fn wrap(
     options: &CommandOptions,
     dry_run: bool,
@@ -73,11 +72,6 @@ pub fn wrap(
         .clone()
         .or_else(|| retried?.sudo_user.as_ref().map(OsString::from));
     let sudo = options.sudo || user.is_some() || retried.is_some_and(|run| run.sudo);
-    let password = if sudo && !dry_run {
-        Some(password_prompt::ask_for_sudo()?)
-    } else {
-        None
-    };
     let wrap = CommandWrapper {
         needs_home: false,
         audit: path
@@ -86,7 +80,7 @@ pub fn wrap(
         script,
         env,
         dir: dir.or_else(|| retried?.chdir.as_ref().map(OsString::from)),
-        sudo: password,
+        sudo: (sudo && !dry_run).then(Vec::new),
         pause: options.pause.clone().or_else(|| retried?.pause.clone()),
         user,
     };

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bstr::ByteSlice;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
 
-use crate::tools::fan::password_prompt;
+use crate::tools::fan::{password_keeper, password_prompt};
 use dsau_base::diag::{Exit, Fail, harmless, relay_line};
 use dsau_base::hosts::Host;
 use dsau_base::sys::{child, session};
@@ -71,9 +71,9 @@ impl Login {
 
         let input = Input(Arc::new(Mutex::new(ssh.stdin.take())));
         let (sender, messages) = mpsc::channel();
-        let question = format!("password for sudo on {}: ", master.name);
+        let place = master.clone();
         let sudo_input = input.clone();
-        std::thread::spawn(move || sender.send(pass_messages(errors, &question, &sudo_input)));
+        std::thread::spawn(move || sender.send(pass_messages(errors, &place, &sudo_input)));
 
         let mut login = Login {
             input,
@@ -182,7 +182,7 @@ fn spawn(command: &mut Command, has_terminal: bool) -> io::Result<Child> {
 }
 
 /// Prints the lines of standard error, and answers the prompts of sudo. Returns the first of those lines.
-fn pass_messages(mut errors: ChildStderr, question: &str, input: &Input) -> Vec<u8> {
+fn pass_messages(mut errors: ChildStderr, master: &Host, input: &Input) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut print = |line: &[u8]| {
         let line = line.trim_end();
@@ -194,6 +194,7 @@ fn pass_messages(mut errors: ChildStderr, question: &str, input: &Input) -> Vec<
         }
     };
 
+    let mut is_first_prompt = true;
     let mut unfinished = Vec::new();
     let mut buffer = [0; 4096];
     while let Ok(length @ 1..) = errors.read(&mut buffer) {
@@ -203,7 +204,8 @@ fn pass_messages(mut errors: ChildStderr, question: &str, input: &Input) -> Vec<
         }
         if unfinished.contains_str(MARK) {
             unfinished.clear();
-            answer_sudo(question, input);
+            answer_sudo(master, is_first_prompt, input);
+            is_first_prompt = false;
         } else if unfinished.len() > MAX_TEXT {
             print(&std::mem::take(&mut unfinished));
         }
@@ -212,9 +214,20 @@ fn pass_messages(mut errors: ChildStderr, question: &str, input: &Input) -> Vec<
     kept
 }
 
-fn answer_sudo(question: &str, input: &Input) {
-    match password_prompt::ask(question) {
-        Ok(Some(password)) => drop(input.write(&[password.as_slice(), b"\n"].concat())),
+/// sudo asks again after a wrong password, so only its first prompt gets the one that the script has been given before.
+fn answer_sudo(master: &Host, is_first_prompt: bool, input: &Input) {
+    let send = |password: &[u8]| drop(input.write(&[password, b"\n"].concat()));
+    let place = format!("master {master}");
+    let known = password_keeper::recall(&place);
+    if is_first_prompt && !known.is_empty() {
+        return send(&known);
+    }
+
+    match password_prompt::ask(&format!("password for sudo on {}: ", master.name)) {
+        Ok(Some(password)) => {
+            password_keeper::remember(&place, &password);
+            send(&password);
+        }
         // The prompt reads Control-C as a byte.
         Err(error) if error.kind() == io::ErrorKind::Interrupted => {
             let _ = raise(Signal::SIGINT);

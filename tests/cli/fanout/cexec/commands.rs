@@ -493,6 +493,7 @@ fn with_sudo(hosts: &Hosts) -> std::ffi::OsString {
 /// As sudo-rs 0.2.5: takes the end of its input for a password, and prints a newline after each.
 const SUDO_RS: &str = r#"#!/bin/bash
 [ "$1" != -V ] || exec echo sudo-rs 0.2.5 >&2
+[ "$1" != -n ] || exit 1
 prompt=$3
 shift 4
 for try in 1 2 3; do
@@ -679,6 +680,51 @@ fn sudo_password_is_asked_once_and_stays_secret() {
         "try\n"
     );
     assert_no_new_traces(&traces_before);
+}
+
+#[test]
+fn script_asks_once_and_only_if_sudo_does() {
+    let hosts = Hosts::new();
+    let path = with_sudo(&hosts);
+    // Returns the number of prompts. Each line of the script must succeed.
+    let prompts = |script: &str, answers: &[&str]| {
+        let mut shell = std::process::Command::new("sh");
+        shell
+            .env("DSAU_SSH", hosts.dir.path().join("ssh"))
+            .env("DSAU_ROOT", hosts.dir.path().join("root"))
+            .env("PATH", &path)
+            .env("CEXEC", assert_cmd::cargo::cargo_bin("cexec"))
+            .args([
+                "-ec",
+                &format!("run() {{ $CEXEC --no-gauge --sudo -w $1 true; }}; {script}; echo finished"),
+            ]);
+        let mut terminal = rexpect::session::spawn_command(shell, Some(300_000)).unwrap();
+        let mut count = 0;
+        let ends = || ["password for sudo: ", "finished"].map(|text| rexpect::ReadUntil::String(text.into()));
+        while terminal.exp_any(ends().into()).unwrap().1 != "finished" {
+            terminal.send_line(answers[count]).unwrap();
+            count += 1;
+        }
+        count
+    };
+
+    const RIGHT: &str = "ri ght\\";
+    assert_eq!(prompts("run free1,free2", &[]), 0);
+    assert_eq!(prompts("run n1; x=$(run n2,free1 3>&1); run n1", &[RIGHT]), 1);
+    assert_eq!(prompts("run n1 || run n1; run n2", &["wrong", RIGHT]), 2);
+    // With job control, each command is a job of its own, as if it had been typed.
+    assert_eq!(prompts("set -m; run n1; run n1", &[RIGHT; 2]), 2);
+
+    let has_keeper = || {
+        let root = format!("DSAU_ROOT={}", hosts.dir.path().join("root").display());
+        std::fs::read_dir("/proc").unwrap().flatten().any(|process| {
+            let read = |name| {
+                String::from_utf8_lossy(&std::fs::read(process.path().join(name)).unwrap_or_default()).into_owned()
+            };
+            read("cmdline").starts_with("dsau-password-keeper") && read("environ").contains(&root)
+        })
+    };
+    support::wait_for("the end of the keepers", || !has_keeper());
 }
 
 #[test]
