@@ -62,3 +62,15 @@ fn command_does_not_run_without_its_pause() {
         .stderr(contains("no agent to pause"));
     assert!(!hosts.home("a").join("ran").exists());
 }
+
+#[test]
+fn colleague_ends_the_pause_of_the_same_work() {
+    let hosts = with_agent();
+    let agent = |uid: &str, args: &[&str]| hosts.tool("cfagent").env("SUDO_UID", uid).args(args).assert().success();
+    agent("70001", &["--pause", "incident"]);
+    agent("70001", &["--pause", "first try", "--label", "restore"]);
+    agent("70002", &["--pause", "second try", "--label", "restore"]);
+    assert_eq!(pauses(&hosts), ["incident", "second try"]);
+    agent("70003", &["--resume", "--label", "restore"]);
+    assert_eq!(pauses(&hosts), ["incident"]);
+}

@@ -1,6 +1,6 @@
 //! The pauses of a host: while one lasts, runs change nothing. Their record stays until the first whole run after the last pause.
 //!
-//! Each person has at most one pause for each label. The record is the pause that lasts longest, with the others nested in it, so that version 0.5.0,
+//! There is one pause for each label or person. The record is the pause that lasts longest, with the others nested in it, so that version 0.5.0,
 //! which knows only one pause, sees the host paused for the right time.
 
 use std::fmt;
@@ -30,7 +30,7 @@ pub struct Pause {
     pub reason: String,
     /// Empty if it is not known; `since` is then 0.
     pub user: String,
-    /// Tells the pauses of one person apart; empty for the usual one.
+    /// Names the work that the pause is for; empty for a person's own pause.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub label: String,
     pub since: i64,

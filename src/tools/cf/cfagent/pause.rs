@@ -1,6 +1,7 @@
 //! `cfagent --pause` and `--resume`.
 //!
-//! While a host is paused, no run changes it. Each user has at most one pause for each label, and the host is paused until all have ended.
+//! While a host is paused, no run changes it. Each user has at most one pause without a label. One with a label belongs to the
+//! work that the label names, so a colleague can take it over and end it. The host is paused until all have ended.
 //! All pauses are stored in one *record*: a [`Pause`] that describes one of them, and holds the rest in its field `others`. A pause with
 //! `is_over` has ended, and is kept only so that the next run learns of it.
 
@@ -28,7 +29,7 @@ pub struct PauseOptions {
     /// With --pause: end the pause after this time, such as 90min or 2h
     #[arg(long = "for", value_name = "DURATION", requires = "pause", value_parser = seconds)]
     duration: Option<i64>,
-    /// With --pause or --resume: act on the pause with this label, and leave your others alone
+    /// With --pause or --resume: act on the pause with this label, whoever began it, and leave the others alone
     #[arg(long, value_name = "LABEL", value_parser = Pause::valid_text)]
     label: Option<String>,
     /// End your pauses, or all pauses if you have none, and exit
@@ -90,11 +91,13 @@ fn pause(paths: &Paths, reason: &str, options: &PauseOptions) -> Result<Exit, Fa
         ..Pause::default()
     };
 
-    // The new pause replaces an earlier pause with the same user and label. If that was in effect, `earlier` keeps it for a message.
+    // The new pause replaces an earlier pause of the same work or user. If that was in effect, `earlier` keeps it for a message.
     let mut earlier = None;
     let replace = |pauses: &mut Vec<Pause>| {
         earlier = pauses
-            .extract_if(.., |other| other.user == pause.user && other.label == pause.label)
+            .extract_if(.., |other| {
+                other.label == pause.label && (!pause.label.is_empty() || other.user == pause.user)
+            })
             .find(|replaced| !replaced.is_over);
         pauses.push(pause.clone());
     };
@@ -149,14 +152,12 @@ fn resume(paths: &Paths, label: Option<&str>) -> Result<Exit, Fail> {
     // A user who has pauses ends only those. A user who has none ends all pauses, because their owners may be away.
     let has_own = record.all().iter().any(|pause| pause.user == user);
     let is_to_end = |pause: &Pause| match label {
-        Some(label) => pause.user == user && pause.label == label,
+        Some(label) => pause.label == label,
         None => !has_own || pause.user == user,
     };
     let (ended, kept): (Vec<_>, Vec<_>) = record.all().into_iter().partition(is_to_end);
     let Some(ended) = Pause::of_all(ended) else {
-        say(format_args!(
-            "you have no pause with this label, and this host is still {record}"
-        ));
+        say(format_args!("no pause has this label, and this host is still {record}"));
         return Ok(Exit::Done);
     };
 

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154
-# Pauses the agent around a command (--pause). $pause_reason is set before, and also names the pause: the same user ends it by a later
+# Pauses the agent around a command (--pause). $pause_reason is set before, and also names the pause: anybody ends it by a later
 # command with the same reason that succeeds. A command that is killed never gets to end_pause.
 agent=${DSAU_ROOT-}/opt/dsau/sbin/cfagent
 
