@@ -24,6 +24,7 @@
 //! | `validate` | semantic errors of rules |
 //! | `substitution` | values in rules and templates |
 //! | `download` | the files that stand for downloads |
+//! | `secret_commands` | the secrets that come from commands |
 //! | `evaluation` | loading a policy with its imports; `control:`, `groups:` and their functions |
 //! | `outline` | groups and constants as a master can evaluate them for other hosts |
 //! | `lint` | valid but probably unintended statements, values and golden files: `cfagent -p --lint` |
@@ -51,6 +52,7 @@ mod program;
 pub mod release;
 pub mod role_description;
 pub mod role_paths;
+pub mod secret_commands;
 mod site_rules;
 mod substitution;
 mod syntax;

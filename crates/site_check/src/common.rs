@@ -65,7 +65,7 @@ impl Site {
         // If even `inputs` is writable by all, the tree is probably a clone that was made with the umask 0, as some CI systems do. Its
         // modes say nothing about those on the master, so they get no finding.
         let inputs = self.tree.entries.get(BStr::new("inputs"));
-        if matches!(purpose, Purpose::Check) && inputs.is_some_and(|inputs| inputs.mode & OTHERS_WRITE != 0) {
+        if purpose.is_without_master() && inputs.is_some_and(|inputs| inputs.mode & OTHERS_WRITE != 0) {
             found.retain(|finding| finding.check != "world-writable");
         }
         found

@@ -56,6 +56,9 @@ impl Site {
             .chain(self.invalid_adoptions())
             .chain(self.download_errors());
         all.add(errors.map(site_error), &[]);
+        if purpose.is_without_master() {
+            all.add(self.tree.doubled_secrets.iter().cloned().map(site_error), &[]);
+        }
         all.add(self.tree.empty_secrets.clone(), &[]);
         all.add(self.tree.allowances.iter().filter_map(Allowance::unknown_check), &[]);
 
@@ -68,16 +71,12 @@ impl Site {
             }
             self.tree.read_beginnings();
 
-            let mut replaced = None;
             match purpose {
-                Purpose::Check => self.judge_unlisted_master(&mut all),
-                Purpose::Push { former, .. } => {
-                    replaced = Some(former);
-                    self.find_removed_values(former.values, &mut all);
-                }
+                Purpose::Check | Purpose::FirstPush => self.judge_unlisted_master(&mut all),
+                Purpose::Push { former, .. } => self.find_removed_values(former.values, &mut all),
                 Purpose::Rollback => {}
             }
-            for (finding, hosts) in self.unusable_files(replaced) {
+            for (finding, hosts) in self.unusable_files(purpose.former()) {
                 all.add([finding], hosts);
             }
             for (host, names) in hosts.into_iter().zip(self.kinds()) {
@@ -101,7 +100,7 @@ impl Site {
         let mut all = Vec::from_iter(problems.0.into_values());
         all.retain(|one| !(one.can_be_allowed() && self.allows(one.finding.check, &one.finding.what.pos)));
         let mut all = without_repeats(all);
-        if let Purpose::Push { former, .. } = purpose
+        if let Some(former) = purpose.former()
             && self.outline.site_rules().reports_habits
         {
             self.raise_new_habits(&mut all, former);

@@ -12,6 +12,8 @@ use dsau_policy::data::ValueNames;
 pub enum Purpose<'a> {
     /// A check without a push. The site may be a clone, and the master may be missing from its list of hosts.
     Check,
+    /// As `Check`, but each finding counts as one that a push introduces.
+    FirstPush,
     Push {
         former: Former<'a>,
         /// Files that need not be read, because the push has seen that no check can find anything in their contents.
@@ -19,6 +21,28 @@ pub enum Purpose<'a> {
     },
     /// The site has been pushed before, so a likely mistake must not block the way back.
     Rollback,
+}
+
+impl<'a> Purpose<'a> {
+    /// Whether the site is a directory that no master has completed.
+    pub(crate) fn is_without_master(self) -> bool {
+        matches!(self, Purpose::Check | Purpose::FirstPush)
+    }
+
+    /// What decides which findings are new; `None` if none is.
+    pub(crate) fn former(self) -> Option<Former<'a>> {
+        static NO_VALUES: ValueNames = ValueNames::new();
+        static NO_PATHS: BTreeSet<BString> = BTreeSet::new();
+        match self {
+            Purpose::Push { former, .. } => Some(former),
+            Purpose::FirstPush => Some(Former {
+                values: &NO_VALUES,
+                removed: &NO_PATHS,
+                visit: &|visitor| visitor(None),
+            }),
+            Purpose::Check | Purpose::Rollback => None,
+        }
+    }
 }
 
 pub type Visitor<'a> = dyn FnMut(Option<&Path>) + 'a;

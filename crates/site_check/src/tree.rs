@@ -1,6 +1,7 @@
 //! The files of a site, each read and parsed once. A *layer* holds the values of one file.
 
 mod roles;
+mod secret_commands;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -72,6 +73,10 @@ pub(super) struct Tree {
     pub directory_classes: HashSet<BString>,
     pub allowances: Vec<Allowance>,
     pub empty_secrets: Vec<Finding>,
+    /// The secrets from commands that only a push will add. `entries` has each as an encrypted file, which is on no disk.
+    pub absent_secrets: BTreeSet<BString>,
+    /// The errors for secrets that have both a command and a file. In a revision, that file is the output of the command.
+    pub doubled_secrets: Vec<PolicyError>,
     /// Caches of [`Tree::class_names`] and [`Tree::beginning`].
     class_names: RefCell<HashMap<BString, Rc<ClassNames>>>,
     beginnings: RefCell<HashMap<BString, Vec<u8>>>,
@@ -134,6 +139,8 @@ impl Tree {
             errors: Vec::new(),
             allowances: Vec::new(),
             empty_secrets: Vec::new(),
+            absent_secrets: BTreeSet::new(),
+            doubled_secrets: Vec::new(),
         };
 
         let select = Select {
@@ -147,6 +154,7 @@ impl Tree {
             unread.push((path.to_owned(), error))
         })?;
         tree.entries = entries.into_iter().map(|entry| (entry.path.clone(), entry)).collect();
+        tree.add_secret_commands();
         tree.roles = Tree::below(&tree.entries, ROLES.as_bytes())
             .filter_map(|(name, ..)| RolePath::below_roles(name))
             .filter(|path| path.part == RolePart::Rules)
@@ -352,6 +360,10 @@ impl Tree {
             return Err(self
                 .error(path, "there is no file 'recipients', so secrets are not enabled".into())
                 .with_hint(Some(hint)));
+        }
+
+        if self.absent_secrets.contains(path) {
+            return Ok(());
         }
 
         let content = self.content(path, 2 * template::MAX_BYTES)?;

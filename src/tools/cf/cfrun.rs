@@ -21,6 +21,7 @@ mod remote;
 mod results;
 mod revisions;
 pub mod role;
+mod secret_commands;
 mod select;
 mod source;
 
@@ -102,6 +103,9 @@ struct Options {
     /// Exit with status 1 if a host failed or could not keep a promise; without this option, with 0
     #[arg(long)]
     exit_status: bool,
+    /// As --exit-status, and also exit with status 1 if a host was paused
+    #[arg(long)]
+    fail_paused: bool,
     /// Print one JSON object a line: the findings, the events of the agents and the result of each host
     #[arg(long)]
     json: bool,
@@ -109,10 +113,10 @@ struct Options {
     #[arg(long)]
     no_check: bool,
     /// With staging: push to this many hosts at a time, such as 1,25%, and take the change back if one fails
-    #[arg(long, value_name = "SIZES", conflicts_with_all = ["preview", "retry", "no_freeze", "history"])]
+    #[arg(long, value_name = "SIZES", conflicts_with_all = ["retry", "no_freeze", "history"])]
     batch: Option<BatchSizes>,
-    /// With --batch: keep the order in which the hosts are named, and stop at one that cannot take its turn
-    #[arg(long, requires = "batch")]
+    /// With --batch: keep the order in which the hosts are named, if all can take their turn; --preview shows it
+    #[arg(long)]
     in_order: bool,
     /// With --batch: a host that the master cannot reach for this long after its run reverts by itself
     #[arg(long, value_name = "SECONDS", requires = "batch", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
@@ -141,7 +145,7 @@ struct Options {
     /// With staging: push even if most golden files are deleted, or those of a whole group or the recorded login
     #[arg(long)]
     allow_deletions: bool,
-    /// With staging: push the working tree or a revision even if it lacks what hosts have got with --from
+    /// With staging: push even if that takes away a deployed commit, or the checkout is that of another site
     #[arg(long)]
     allow_stale: bool,
     /// With staging: push a change that was rolled back or stopped; with --batch also drain the last host in service
@@ -159,6 +163,9 @@ struct Options {
     /// Fetch these downloads and write their sha256 or commit; in a directory, those that lack one. Needs no master
     #[arg(long, value_name = "PATH", num_args = 1.., exclusive = true)]
     pin: Vec<PathBuf>,
+    /// Allow the commands for the secrets of the site in DIR to run as you. Needs no master
+    #[arg(long, value_name = "DIR", exclusive = true)]
+    allow_commands: Option<PathBuf>,
     #[command(flatten)]
     pushes: HistoryOptions,
     #[command(flatten)]
@@ -203,6 +210,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         .hint("'cexec --sudo -w @cfrun cfagent ...' runs cfagent with any options over ssh"));
     }
 
+    mode::check_batches(&options)?;
     mode::add_implied(&mut options, &mut agent_options);
 
     let level = match (options.debug, options.verbose) {
@@ -217,6 +225,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if !options.pin.is_empty() {
         return pin::run(&options.pin);
+    }
+    if let Some(dir) = &options.allow_commands {
+        return secret_commands::allow(dir);
     }
 
     if !remote::job::is_relayed()

@@ -15,14 +15,14 @@ const CONF: &str = "etc/app/app.conf";
 const REFUSED: &str = "the role app is refused";
 
 /// A strict site whose two hosts have the roles `app` and `other`. They copy the golden files to the directory `disk` of their roots.
-struct RoleSite {
-    site: Site,
+pub(super) struct RoleSite {
+    pub site: Site,
     _turn: fs::File,
 }
 
 impl RoleSite {
     /// The hosts have run once, without roles.
-    fn new() -> Option<RoleSite> {
+    pub fn new() -> Option<RoleSite> {
         let (_turn, site) = agents::site()?;
         let site = RoleSite { site, _turn };
         site.set_policy("");
@@ -41,7 +41,7 @@ impl RoleSite {
         Some(site)
     }
 
-    fn set_policy(&self, text: &str) {
+    pub fn set_policy(&self, text: &str) {
         let golden = self.site.path("master_files");
         let policy = format!(
             "{STRICT}{CONTROL}\n policyhost = ( {SERVER} )\n master_files = ( {} )\n Repository = ( $(root)/repository )\n\
@@ -51,33 +51,33 @@ impl RoleSite {
         self.write("inputs/cfagent.conf", &policy);
     }
 
-    fn write(&self, path: &str, text: &str) {
+    pub fn write(&self, path: &str, text: &str) {
         self.site.write(path, text);
     }
 
     /// Pushes to the first host.
-    fn push(&self, args: &[&str]) -> Assert {
+    pub fn push(&self, args: &[&str]) -> Assert {
         self.site.cfrun(&[args, &["--exit-status", FIRST]].concat())
     }
 
-    fn root(&self) -> &std::path::Path {
+    pub fn root(&self) -> &std::path::Path {
         self.site.clients[0].host.root.path()
     }
 
-    fn path(&self, path: &str) -> PathBuf {
+    pub fn path(&self, path: &str) -> PathBuf {
         self.root().join("disk").join(path)
     }
 
-    fn by_hand(&self, path: &str, text: &str) {
+    pub fn by_hand(&self, path: &str, text: &str) {
         self.site.clients[0].host.write(&format!("disk/{path}"), text);
     }
 
-    fn on_disk(&self, path: &str) -> String {
+    pub fn on_disk(&self, path: &str) -> String {
         fs::read_to_string(self.path(path)).unwrap_or("none".into())
     }
 
     /// Runs a tool on the first host, as a schedule or an administrator would.
-    fn agent(&self, args: &[&str]) -> Assert {
+    pub fn agent(&self, args: &[&str]) -> Assert {
         Command::new(assert_cmd::cargo::cargo_bin!("cfagent"))
             .env("DSAU_ROOT", self.root())
             .env("ADDRESS", FIRST)
@@ -85,11 +85,11 @@ impl RoleSite {
             .assert()
     }
 
-    fn scheduled_run(&self) -> Assert {
+    pub fn scheduled_run(&self) -> Assert {
         self.agent(&["--force-net-copy", "--no-splay", "--exit-status"])
     }
 
-    fn fleet(&self) -> String {
+    pub fn fleet(&self) -> String {
         let mut cfshow = Command::new(assert_cmd::cargo::cargo_bin!("cfshow"));
         let output = cfshow
             .env("DSAU_ROOT", self.site.server.host.root.path())
@@ -98,7 +98,7 @@ impl RoleSite {
     }
 }
 
-fn said(assert: &Assert) -> String {
+pub(super) fn said(assert: &Assert) -> String {
     let output = assert.get_output();
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into()
 }

@@ -1,11 +1,13 @@
 //! Staging: a real `cfrun` and `cfservd` on loopback. The agents of `support::site` are scripts; `agents` has real ones.
 
+mod adoption;
 mod agents;
 mod built_releases;
 mod canaries;
 mod checkouts;
 mod checks;
 mod clones;
+mod colleagues;
 mod concise;
 mod departures;
 mod described_roles;
@@ -25,6 +27,7 @@ mod remote;
 mod roles;
 mod rollbacks;
 mod rollouts;
+mod secret_commands;
 mod unusable;
 
 use std::fs;

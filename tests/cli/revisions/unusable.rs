@@ -85,12 +85,36 @@ fn flaws_warn_in_the_check_and_stop_a_strict_push() {
             .append_context("script", *script)
             .success()
             .stderr(finding().and(contains("warning: ")));
+        site.cfrun(&["--check", site.path("").to_str().unwrap(), "--as-push"])
+            .append_context("script", *script)
+            .code(1)
+            .stderr(finding());
         site.cfrun(&[])
             .append_context("script", *script)
             .code(3)
             .stderr(finding());
     }
     assert!(site.calls(0).is_empty());
+}
+
+#[test]
+fn gate_fails_on_what_stops_a_push_and_on_nothing_else() {
+    testkit::needs!("git");
+    let site = site(STRICT);
+    for (script, status) in [
+        ("rule 'shellcommands: \"/bin/mkdir /x\"'", 0),
+        ("rule 'directories: /x when=unknown'", 1),
+        ("echo 'a b' >>../inputs/cfrun.hosts", 1),
+        (
+            "cd ..; git init -q; git add -A; git commit -qm First; git sparse-checkout set inputs",
+            1,
+        ),
+    ] {
+        start_afresh(&site, script);
+        site.cfrun(&["--check", site.path("").to_str().unwrap(), "--as-push"])
+            .append_context("script", script)
+            .code(status);
+    }
 }
 
 #[test]

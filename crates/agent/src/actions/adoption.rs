@@ -30,11 +30,7 @@ pub fn begin(run: &Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
     }
 
     // If a copy has replaced the file before its adoption, the original may still be among the backups.
-    let mut versions = if entry.is_blank() {
-        Vec::new()
-    } else {
-        backups_of(&run.query, path)
-    };
+    let mut versions = backups_of(&run.query, path);
     versions.push(path.into());
     for version in versions {
         match Place::of(&version) {

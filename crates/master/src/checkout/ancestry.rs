@@ -22,6 +22,14 @@ pub(crate) fn hash_of(title: &str) -> Option<&str> {
     (!hash.is_empty() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(hash)
 }
 
+/// The title of a commit without the mark of uncommitted edits.
+pub(crate) fn base_of(title: &str) -> String {
+    match title.split_once(' ') {
+        Some((hash, subject)) => format!("{} {subject}", hash.trim_end_matches("-dirty")),
+        None => title.into(),
+    }
+}
+
 /// Compares two abbreviated hashes. Clones abbreviate to different lengths.
 fn is_same(one: &[u8], other: &[u8]) -> bool {
     !one.is_empty() && !other.is_empty() && (one.starts_with(other) || other.starts_with(one))

@@ -58,11 +58,15 @@ impl Repository {
         &self.top
     }
 
-    /// The permissions that the umask leaves to a file that git creates.
+    /// The permissions that the umask of the clone leaves to a file.
     pub fn file_mode(&self) -> io::Result<u32> {
         let marker = self.top.join(".git");
-        // In a linked worktree `.git` is a file.
-        let created = if marker.is_dir() { marker.join("HEAD") } else { marker };
+        // Git creates these two once, and most of its other files again and again. In a linked worktree `.git` is a file.
+        let created = if marker.is_dir() {
+            marker.join("objects")
+        } else {
+            marker
+        };
         Ok(created.metadata()?.mode() & 0o666)
     }
 

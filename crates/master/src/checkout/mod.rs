@@ -9,6 +9,7 @@
 //! | `work_tree` | the part of the site that one repository has |
 //! | `filters` | the files that a filter such as Git LFS should have produced |
 //! | `gap` | the ways in which a checkout is incomplete, each with its remedy |
+//! | `umask` | the modes that nobody has chosen |
 //! | `lineage` | the commits that a checkout has |
 //! | `ancestry` | whether a checkout has an earlier commit |
 
@@ -19,6 +20,7 @@ mod gap;
 mod git;
 mod index;
 mod lineage;
+mod umask;
 mod work_tree;
 
 use std::collections::BTreeSet;
@@ -27,14 +29,17 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use crate::history::TreeState;
 use dsau_transfer::fsx::is_work_file;
+use dsau_transfer::state::key_of;
 
-pub(crate) use ancestry::{Ancestry, hash_of, recorded_ancestry};
+pub(crate) use ancestry::{Ancestry, base_of, hash_of, recorded_ancestry};
 pub use gap::{Gap, GapKind};
 pub use git::GitError;
 pub(crate) use git::Repository;
 use git::is_repository;
 pub(crate) use lineage::Lineage;
+pub(crate) use umask::READ_BY_OTHERS;
 use work_tree::WorkTree;
 
 /// The most characters that are kept of an author, or of the hash and subject of a commit.
@@ -53,6 +58,8 @@ pub struct Tracking {
     pub ignored: BTreeSet<BString>,
     /// The permissions with which git creates a file there. `None` without git.
     pub file_mode: Option<u32>,
+    /// The files and directories whose modes come from another umask, and count as those that git gives.
+    pub other_umask: BTreeSet<BString>,
 }
 
 impl Tracking {
@@ -63,8 +70,14 @@ impl Tracking {
         Ok(Tracking {
             file_mode: checkout.file_mode(),
             ignored: checkout.ignored,
+            other_umask: checkout.other_umask,
         })
     }
+}
+
+/// Fails if `cfrun --from` would refuse the checkout in a canonical directory.
+pub fn check_complete(dir: &Path) -> Result<(), CheckoutError> {
+    Checkout::complete(dir).map(drop)
 }
 
 /// The last commit of a directory.
@@ -88,6 +101,8 @@ pub(crate) struct Checkout {
     pub gaps: Vec<Gap>,
     /// The files that differ from the commit.
     pub edits: BTreeSet<BString>,
+    /// See [`Tracking::other_umask`].
+    pub other_umask: BTreeSet<BString>,
     /// Git does not store these, and does not report them.
     pub empty_directories: Vec<BString>,
 }
@@ -142,6 +157,15 @@ impl Checkout {
     /// See [`Tracking::file_mode`].
     pub fn file_mode(&self) -> Option<u32> {
         self.repository.as_ref()?.file_mode().ok()
+    }
+
+    /// Gives the objects of this checkout's tree the modes that they would have in a fresh clone, unless somebody has chosen others.
+    pub fn remove_other_umasks(&self, tree: &mut TreeState) {
+        for path in &self.other_umask {
+            if let Some(object) = tree.objects.get_mut(&key_of(path)) {
+                object.mode |= if object.mode & 0o100 == 0 { 0o044 } else { 0o055 };
+            }
+        }
     }
 
     /// Describes a stored revision, of which only the commit is known.
@@ -223,6 +247,8 @@ impl Checkout {
             path: joined(dir, &gap.path),
             ..gap
         }));
+        self.other_umask
+            .extend(work_tree.other_umask.iter().map(|path| joined(dir, path)));
         self.unread = self.unread.take().or(work_tree.unread);
         self.edits.extend(work_tree.edits.iter().map(|path| joined(dir, path)));
     }

@@ -11,6 +11,7 @@ use super::filters;
 use super::gap::{Gap, GapKind};
 use super::git::{GitError, Repository, is_repository, records};
 use super::index::{IndexEntry, Mode};
+use super::umask::with_other_umask;
 
 /// The warnings with which git says that it could not read a directory or a file of patterns. Git then continues, and exits with 0.
 const UNREAD: [&str; 2] = ["could not open directory", "unable to access"];
@@ -22,6 +23,8 @@ pub(super) struct WorkTree {
     /// What differs from the last commit, tracked or not.
     pub edits: Vec<BString>,
     pub ignored: Vec<BString>,
+    /// See [`with_other_umask`].
+    pub other_umask: Vec<BString>,
     /// Set if git could not read everything.
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
@@ -99,6 +102,10 @@ impl WorkTree {
             is_tracked: !index.is_empty(),
             edits: changes.iter().map(|line| below_dir(status_path(line))).collect(),
             ignored: ignored.map(below_dir).filter(|path| !path.is_empty()).collect(),
+            other_umask: with_other_umask(repository, &index)
+                .iter()
+                .map(|path| below_dir(path))
+                .collect(),
             unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
             gaps,
         })

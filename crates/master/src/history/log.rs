@@ -407,7 +407,7 @@ impl PushLog {
 
     /// The tree of a push without what a rollback leaves alone: the list of clients, and the settings of the site.
     fn restorable(&self, number: u64) -> io::Result<TreeState> {
-        let mut tree = self.tree_at(number)?.without_clients();
+        let mut tree = self.tree_at(number)?.without_additions();
         // If the settings cannot be kept, the rollback fails later, when it calls `with_site` itself.
         let _ = self.with_site(&mut tree, None);
         Ok(tree)

@@ -84,6 +84,9 @@ pub(crate) struct TreeObject {
     /// Equal times do not prove that the file is unchanged: it was read within a clock tick of its last change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     recheck: bool,
+    /// A secret from a command, or a directory that was made for one. Only revisions have it, and no working tree.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_command: bool,
 }
 
 /// What is different about one object.
@@ -179,6 +182,7 @@ impl TreeObject {
             digest: String::new(),
             target: key_of(entry.target),
             recheck: kind == ObjectKind::File && !Stamp::of_entry(entry).settled(began),
+            is_from_command: false,
         }
     }
 
@@ -273,12 +277,27 @@ impl TreeState {
         }
     }
 
-    /// The tree without the files about the clients that the master keeps itself: [`MASTER_ONLY`] and [`MEMBERS`].
+    /// The files of the site alone: the tree without [`MASTER_ONLY`], [`MEMBERS`] and the secrets from commands.
     #[must_use]
-    pub(crate) fn without_clients(mut self) -> TreeState {
+    pub(crate) fn without_additions(mut self) -> TreeState {
         self.objects
             .retain(|key, _| !MASTER_ONLY.contains(&key.as_str()) && key != MEMBERS);
+        self.without_command_secrets()
+    }
+
+    #[must_use]
+    pub(crate) fn without_command_secrets(mut self) -> TreeState {
+        if self.objects.values().any(|object| object.is_from_command) {
+            self.objects.retain(|_, object| !object.is_from_command);
+        }
         self
+    }
+
+    /// Gives this tree, which was read from a directory, the secrets from commands that `revision` has.
+    pub(crate) fn take_command_secrets(&mut self, revision: &TreeState) {
+        for (key, object) in revision.objects.iter().filter(|(_, object)| object.is_from_command) {
+            self.objects.entry(key.clone()).or_insert_with(|| object.clone());
+        }
     }
 
     pub(crate) fn differs_only_in_clients(&self, other: &TreeState) -> bool {
@@ -295,8 +314,8 @@ impl TreeState {
 
     /// The files in which two trees differ, whatever their modes and owners. Git has no empty directories.
     pub(crate) fn differing_files(&self, other: &TreeState) -> Vec<BString> {
-        let old = self.clone().without_clients();
-        let new = other.clone().without_clients();
+        let old = self.clone().without_additions();
+        let new = other.clone().without_additions();
         let is_file = |object: &&TreeObject| object.kind != ObjectKind::Dir;
         let differs = |path: &BString| match (old.get(path).filter(is_file), new.get(path).filter(is_file)) {
             (Some(before), Some(after)) => !before.has_content_of(after),

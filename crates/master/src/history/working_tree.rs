@@ -23,7 +23,7 @@ pub struct WorkingTree(TreeState);
 impl WorkingTree {
     /// The tree as a restore of `wanted` would leave it. The restore keeps the files that only the master reads.
     fn restored(&self, wanted: &TreeState) -> TreeState {
-        let mut wanted = wanted.clone().without_clients();
+        let mut wanted = wanted.clone().without_additions();
         wanted.objects.extend(
             MASTER_ONLY
                 .iter()
@@ -61,7 +61,7 @@ impl PushLog {
         Ok(!pushes[last..]
             .iter()
             .filter_map(|push| self.tree(push.tree).ok().flatten())
-            .any(|tree| tree.differs_only_in_clients(&now.0)))
+            .any(|tree| tree.without_command_secrets().differs_only_in_clients(&now.0)))
     }
 
     /// Makes the working tree an earlier one; returns the changed paths.

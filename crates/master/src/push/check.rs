@@ -26,7 +26,7 @@ impl Prepared<'_> {
         let mark = log.contents.mark();
         let stored = source.store(&log).map_err(|error| source.failure(error))?;
         let is_in_place = stored.is_none();
-        let frozen = stored
+        let mut frozen = stored
             .map_or_else(|| log.freeze(Retention::Revision), Ok)
             .map_err(StagingError::Freeze)?;
         let newest = log.newest().map_err(PushError::History)?;
@@ -38,8 +38,17 @@ impl Prepared<'_> {
             .map(|host| staging.targets().revision_of(host).number)
             .collect();
         let replaced = revisions.into_iter().map(|number| log.tree_or_empty(number));
-        let input = (request.kind == Kind::Push).then(|| CheckInput::new(&frozen, request.managed, replaced));
+        let replaced = Vec::from_iter(replaced);
         drop(log);
+
+        let discard = |_: &PushError| {
+            if let Ok(log) = self.master.push_log() {
+                log.contents.remove_since(mark);
+            }
+        };
+        super::command_secrets::add(staging, &mut frozen, source, request, operator).inspect_err(discard)?;
+        let input =
+            (request.kind == Kind::Push).then(|| CheckInput::new(&frozen, request.managed, replaced.into_iter()));
 
         let passed = input.as_ref().and_then(|input| input.passed(self.master, &newest));
         let has_passed_before = passed.is_some();
@@ -56,11 +65,6 @@ impl Prepared<'_> {
                     &harmless_files(&frozen, self.master),
                     operator,
                 )
-            }
-        };
-        let discard = |_: &PushError| {
-            if let Ok(log) = self.master.push_log() {
-                log.contents.remove_since(mark);
             }
         };
         let checked = checked.inspect_err(discard)?;
@@ -116,6 +120,7 @@ fn differs_on_disk(frozen: &TreeState, top: &Path, dir: &str) -> bool {
     } else {
         frozen.below(dir)
     };
+    let part = part.without_command_secrets();
     let on_disk = TreeState::read(&top.join(dir), &part).unwrap_or_default();
     !on_disk.changes(&part).is_empty()
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bstr::BString;
 
-use super::{Doubt, Notice, Operator, Origin, PushError, Request, Source};
-use crate::checkout::{Ancestry, hash_of, recorded_ancestry};
+use super::{Doubt, Notice, Operator, Origin, Pace, PushError, Request, Source};
+use crate::checkout::{Ancestry, base_of, hash_of, recorded_ancestry};
 use crate::history::{Push, TreeState, path_of};
 use crate::staging::Staging;
 
@@ -39,7 +39,7 @@ impl<'a> Deployed<'a> {
 
     pub fn compare(&self, source: &Source, operator: &mut dyn Operator) -> Result<Comparison, PushError> {
         let doubt = match source.origin() {
-            Origin::Checkout(_) => return Ok(self.compare_checkout(source, operator)),
+            Origin::Checkout(_) => return self.compare_checkout(source, operator),
             Origin::WorkingTree => self.doubt_working_tree(source),
             Origin::Revision(number) => self.doubt_revision(*number),
         };
@@ -99,7 +99,7 @@ impl<'a> Deployed<'a> {
                 .is_some_and(|paths| !paths.iter().any(is_edit))
         };
         if !edits.is_empty() && is_kept() {
-            title.replacen("-dirty ", " ", 1)
+            base_of(title)
         } else {
             title.into()
         }
@@ -148,8 +148,8 @@ impl<'a> Deployed<'a> {
         })
     }
 
-    /// Compares a checkout with the revisions in use. A missing commit is only a warning, because test hosts go from branch to branch.
-    fn compare_checkout(&self, source: &Source, operator: &mut dyn Operator) -> Comparison {
+    /// Compares a checkout with the revisions in use. A missing commit stops no script, because test hosts go from branch to branch.
+    fn compare_checkout(&self, source: &Source, operator: &mut dyn Operator) -> Result<Comparison, PushError> {
         let replaced = self.replaced();
         let mut comparison = Comparison::default();
         for revision in self.staging.targets().in_use() {
@@ -177,6 +177,38 @@ impl<'a> Deployed<'a> {
                 _ => {}
             }
         }
-        comparison
+
+        if self.request.pace != Pace::Preview
+            && let Some(doubt) = replaced
+                .iter()
+                .rev()
+                .find_map(|revision| self.doubt_checkout(*revision, source))
+        {
+            self.request.settle(doubt, operator)?;
+        }
+        Ok(comparison)
+    }
+
+    /// The doubt about replacing a revision by a checkout. The revision may also come from a working tree under git.
+    fn doubt_checkout(&self, revision: u64, source: &Source) -> Option<Doubt> {
+        let push = self.first_with(revision).filter(|push| !push.commit.is_empty())?;
+        // Whoever goes on editing in a clone replaces her own uncommitted edits. Those of the working tree are not recorded.
+        let required = if push.from.is_empty() || push.from == source.place() {
+            base_of(&push.commit)
+        } else {
+            self.required_commit(revision, &push.commit)
+        };
+        let ancestry = source.ancestry(&required, &self.pushes)?;
+        let is_deployer = push.author.is_empty() || push.author == push.user;
+        (ancestry != Ancestry::Contained && self.differs_from(revision)).then(|| Doubt::Behind {
+            revision,
+            commit: push.commit.clone(),
+            author: if is_deployer {
+                push.user.clone()
+            } else {
+                format!("{}, deployed by {}", push.author, push.user)
+            },
+            is_shallow: ancestry == Ancestry::CutOff,
+        })
     }
 }

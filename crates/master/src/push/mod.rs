@@ -17,8 +17,10 @@
 //! | `source_error` | why that tree cannot be read |
 //! | `upload` | a checkout on another machine |
 //! | `deployed` | whether that tree is older than what hosts have got from checkouts |
+//! | `foreign` | whether it is the tree of another site |
 //! | `staged` | preparing a push with staging |
 //! | `check`, `site`, `passed_check` | freezing its tree; checking it; when the last check still holds |
+//! | `command_secrets` | adding its secrets from commands |
 //! | `fetch` | fetching its downloads |
 //! | `arrivals` | when each release of a download was pushed |
 //! | `replaced` | what the hosts have now, for that check |
@@ -30,9 +32,11 @@
 
 mod arrivals;
 mod check;
+mod command_secrets;
 mod deployed;
 mod draining;
 mod fetch;
+mod foreign;
 mod live;
 mod old_agents;
 mod passed_check;
@@ -58,6 +62,7 @@ use crate::history::{Mark, Push, TreeState};
 use crate::rollout::{Batches, DrainLimit, Event, LostHosts, Migrations, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
+pub use command_secrets::{CommandOutputs, MissingSecret};
 use dsau_base::sys::memory::release_free_heap;
 use dsau_download::Progress;
 use dsau_policy::download::Download;
@@ -129,6 +134,18 @@ pub enum Doubt {
         commit: String,
         is_shallow: bool,
     },
+    /// Only a person is asked; a script gets a warning.
+    #[error("this push takes away the work of {author}: {} the commit of revision {revision}: {commit}", lacking(*.is_shallow))]
+    Behind {
+        revision: u64,
+        commit: String,
+        /// Who has written the commit, and who has deployed it if that is somebody else.
+        author: String,
+        is_shallow: bool,
+    },
+    /// Nobody is asked, because a person who has mistaken the directory would agree.
+    #[error("{0} seems to be another site: it shares no commit, policyhost or host with this one")]
+    Foreign(String),
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]
@@ -149,6 +166,15 @@ fn shallow(is_shallow: bool) -> &'static str {
         "; its clone is too shallow to tell"
     } else {
         ""
+    }
+}
+
+/// How a checkout relates to a commit that it is not known to have.
+pub fn lacking(is_shallow: bool) -> &'static str {
+    if is_shallow {
+        "this clone is too shallow to tell whether it has"
+    } else {
+        "this checkout lacks"
     }
 }
 
@@ -214,6 +240,8 @@ pub enum Notice<'a> {
     Doubtful(&'a Download, &'a [String]),
     /// The push goes on without a download that none of its hosts gets.
     Unfetched(&'a PolicyError),
+    /// The push goes on without the new text of a secret that none of its hosts gets.
+    MissingSecret(&'a MissingSecret),
     NewHosts(&'a NewHosts),
     /// A push without batches becomes a rollout, because it has a migration.
     Migrates,
@@ -262,6 +290,10 @@ pub enum PushError {
     Refused(Doubt),
     #[error(transparent)]
     Download(PolicyError),
+    #[error(transparent)]
+    SecretCommands(PolicyError),
+    #[error(transparent)]
+    MissingSecret(Box<MissingSecret>),
     #[error("cannot read the push history: {0}")]
     History(#[source] io::Error),
     #[error(transparent)]

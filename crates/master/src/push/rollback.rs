@@ -167,6 +167,7 @@ impl Prepared<'_> {
             frozen
         } else if is_restored {
             let mut frozen = staging.freeze()?;
+            frozen.take_command_secrets(&rollback.tree);
             frozen.expands_ranges &= rollback.tree.expands_ranges;
             frozen
         } else if let Some(revision) = destination {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use super::CommandOutputs;
 use super::source_error::{SourceError, site_directory};
 use super::upload::{Offer, Refusal, Uploader};
 use crate::Master;
@@ -14,6 +15,7 @@ use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError, 
 use crate::groups::Groups;
 use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState};
 use crate::staging::assembly::{self, CopyOf};
+use dsau_policy::secret_commands::SECRET_COMMANDS;
 use dsau_transfer::fsx::is_work_file;
 use dsau_transfer::state::key_of;
 
@@ -41,6 +43,7 @@ pub struct Source {
     /// Why the checkout must not be pushed. The push fails with this error only once it holds the lock, so that a later rollback knows that
     /// the push was refused.
     refusal: Option<CheckoutError>,
+    pub command_outputs: CommandOutputs,
 }
 
 impl Source {
@@ -55,6 +58,7 @@ impl Source {
             lineage: None,
             from: String::new(),
             refusal: None,
+            command_outputs: CommandOutputs::new(),
         }
     }
 
@@ -69,7 +73,9 @@ impl Source {
         match Checkout::complete(&dir) {
             Ok(checkout) => {
                 let is_unchanged = || Checkout::complete(&dir).is_ok_and(|after| after == checkout);
-                source.snapshot = Some(snapshot(master, &dir, &checkout.ignored, is_unchanged)?);
+                let mut copy = snapshot(master, &dir, &checkout.ignored, is_unchanged)?;
+                checkout.remove_other_umasks(&mut copy.tree);
+                source.snapshot = Some(copy);
                 source.git_mode = checkout.file_mode();
                 source.checkout = Ok(checkout).into();
             }
@@ -101,7 +107,9 @@ impl Source {
             lineage: offer.lineage,
             refusal: offer
                 .refusal
-                .map(|Refusal { message, remedy }| CheckoutError::Remote { message, remedy }),
+                .filter(|refusal| !refusal.is_for_old_masters)
+                .map(|Refusal { message, remedy, .. }| CheckoutError::Remote { message, remedy }),
+            command_outputs: offer.command_outputs,
             ..Source::working_tree(master)
         })
     }
@@ -176,6 +184,15 @@ impl Source {
         &self.origin
     }
 
+    /// The directory on this machine whose commands for secrets count. `None` if the source has no such file, or is refused anyway.
+    pub fn with_secret_commands(&self) -> Option<&Path> {
+        let dir = match &self.origin {
+            Origin::Checkout(dir) => dir,
+            _ => &self.working_tree,
+        };
+        (self.refusal.is_none() && self.dir().join(SECRET_COMMANDS).symlink_metadata().is_ok()).then_some(dir)
+    }
+
     /// Why this checkout must not be pushed.
     pub fn refusal(&self) -> Option<&CheckoutError> {
         self.refusal.as_ref()
@@ -243,6 +260,11 @@ impl Source {
     /// What the working tree lacks of its commit.
     pub(super) fn gaps(&self) -> &[Gap] {
         self.git().as_ref().map_or(&[], |checkout| &checkout.gaps)
+    }
+
+    /// See [`Push::from`].
+    pub(super) fn place(&self) -> &str {
+        &self.from
     }
 
     pub(super) fn is_from_checkout(&self) -> bool {

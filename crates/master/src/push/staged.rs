@@ -115,6 +115,10 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
+        if super::foreign::is_foreign(self.master, source) {
+            request.settle(Doubt::Foreign(source.name()), operator)?;
+        }
+
         let ignored = source.ignored();
         if !ignored.is_empty() {
             operator.tell(Notice::Ignored(&ignored));

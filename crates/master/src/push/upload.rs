@@ -11,11 +11,13 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
+use super::CommandOutputs;
 use super::source_error::{SourceError, site_directory};
 use crate::checkout::{Checkout, CheckoutError, Commit, Lineage};
 use crate::history::{ObjectKind, TreeState, path_of};
 use dsau_base::hosts::kernel_host_name;
 use dsau_base::sys::at::open_plain;
+use dsau_policy::secret_commands::SECRET_COMMANDS;
 use dsau_transfer::state::key_of;
 
 /// What the other machine says about its checkout. Paths are below the top of the site, and escaped by [`key_of`].
@@ -37,6 +39,7 @@ pub struct Offer {
     pub(super) file_mode: Option<u32>,
     /// `None` without git.
     pub(super) lineage: Option<Lineage>,
+    pub(super) command_outputs: CommandOutputs,
 }
 
 /// A [`CheckoutError`] as text, so that a master understands it whatever its version.
@@ -44,6 +47,9 @@ pub struct Offer {
 pub(super) struct Refusal {
     pub message: String,
     pub remedy: String,
+    /// A master that knows this field ignores the refusal.
+    #[serde(default)]
+    pub is_for_old_masters: bool,
 }
 
 /// Supplies the master with the contents of an [`Offer`].
@@ -84,13 +90,15 @@ impl Offer {
                     refusal: Some(Refusal {
                         message: refusal.to_string(),
                         remedy: refusal.remedy(),
+                        is_for_old_masters: false,
                     }),
                     ..offer
                 });
             }
         };
 
-        let tree = TreeState::read_except(&dir, &checkout.ignored).map_err(unreadable)?;
+        let mut tree = TreeState::read_except(&dir, &checkout.ignored).map_err(unreadable)?;
+        checkout.remove_other_umasks(&mut tree);
         if !Checkout::complete(&dir).is_ok_and(|after| after == checkout) {
             return Err(unreadable(io::Error::other("it changed while being read")));
         }
@@ -107,6 +115,23 @@ impl Offer {
         })
     }
 
+    /// The file that names the commands of secrets is among the offered ones, and the master will not refuse the offer anyway.
+    pub fn has_secret_commands(&self) -> bool {
+        self.refusal.is_none() && self.tree.objects.contains_key(SECRET_COMMANDS)
+    }
+
+    /// Adds the secrets from commands. An old master would push the site without them, so it is made to refuse the offer.
+    pub fn set_command_outputs(&mut self, outputs: CommandOutputs) {
+        if !outputs.is_empty() {
+            self.refusal = Some(Refusal {
+                message: format!("dsau on the master is too old for {SECRET_COMMANDS}"),
+                remedy: "upgrade it".into(),
+                is_for_old_masters: true,
+            });
+        }
+        self.command_outputs = outputs;
+    }
+
     /// Opens a file that the master has requested. It gets only those that were offered.
     pub fn open(&self, key: &str) -> io::Result<File> {
         match self.tree.objects.get(key) {
@@ -118,7 +143,7 @@ impl Offer {
     }
 
     /// The directory of the checkout on its machine.
-    pub(super) fn directory(&self) -> PathBuf {
+    pub fn directory(&self) -> PathBuf {
         path_of(&self.dir).to_path_lossy().into()
     }
 

@@ -118,6 +118,8 @@ pub enum RolloutError {
     #[error("{0} does not answer, and the order of the hosts must be kept")]
     SilentInOrder(String),
     #[error("{0} is paused, and the order of the hosts must be kept")]
+    PausedAtStart(String),
+    #[error("{0} is paused, and the order of the hosts must be kept")]
     PausedInOrder(String),
     #[error("{follower} must not serve {link} before its migration, and {leader}, which runs that, cannot go first")]
     NoMigration {
@@ -381,10 +383,13 @@ impl Rollout<'_> {
                 Progress::Began(_) => {}
             });
 
-        if self.batches.keeps_order
-            && let Some(silent) = all.iter().find(|host| !answered.contains_key(host))
-        {
-            return Err(RolloutError::SilentInOrder(self.name(*silent).into()));
+        if self.batches.keeps_order {
+            if let Some(silent) = all.iter().find(|host| !answered.contains_key(host)) {
+                return Err(RolloutError::SilentInOrder(self.name(*silent).into()));
+            }
+            if let Some(paused) = self.first_paused(&all) {
+                return Err(RolloutError::PausedAtStart(self.name(paused).into()));
+            }
         }
 
         let master = self.batches.master.filter(|master| answered.contains_key(master));
@@ -399,6 +404,19 @@ impl Rollout<'_> {
             observe(Event::OldHosts(&old_hosts));
         }
         Ok((clients, master))
+    }
+
+    /// The master may have missed the report of a pause, so each host is asked, by a dry run.
+    fn first_paused(&self, hosts: &[usize]) -> Option<usize> {
+        let mut paused = BTreeSet::new();
+        self.run.each(hosts, &|host| self.run.rehearse(host), &mut |progress| {
+            if let Progress::Ended(host, result) = progress
+                && result.report.is_some_and(|report| report.pause.is_some())
+            {
+                paused.insert(host);
+            }
+        });
+        paused.pop_first()
     }
 
     fn name(&self, host: usize) -> &str {

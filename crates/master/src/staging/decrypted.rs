@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Seek, Write};
+use std::io;
 
 use bstr::{BStr, BString, ByteSlice};
-use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::Master;
 use crate::history::{GOLDEN, ObjectKind, RECIPIENTS, SECRET_SUFFIX, TreeState, VALUES, class_of, path_of};
-use crate::secrets;
+use crate::secrets::{self, in_memory};
 use dsau_base::text::error_text;
 use dsau_transfer::fsx::Manifest;
 use dsau_transfer::wire::manifest_order;
@@ -92,11 +91,4 @@ impl Decrypted {
             Err(_) => Err(io::Error::other(self.failure(path).unwrap_or_default())),
         })
     }
-}
-
-/// A file that is on no disk.
-pub(super) fn in_memory(content: &[u8]) -> io::Result<File> {
-    let mut file = File::from(memfd_create(c"content", MFdFlags::MFD_CLOEXEC)?);
-    file.write_all(content)?;
-    file.rewind().map(|()| file)
 }

@@ -2,6 +2,7 @@
 
 mod audience;
 mod directories;
+mod logins;
 mod losses;
 mod modes;
 mod refusal;
@@ -30,6 +31,7 @@ use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
 use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{KnownHost, Membership};
+use logins::{LoginChange, Logins};
 pub use modes::PrivateFiles;
 pub use refusal::AudienceRefusal;
 
@@ -65,6 +67,8 @@ pub enum Warning {
     OtherNames { host: String, class: String },
     /// These hosts have had a secret, and no longer get it.
     KnownSecret { file: BString, hosts: Vec<String> },
+    /// It is a secret from a command, and goes back to an earlier text.
+    OldSecret(BString),
     /// These hosts no longer have a role.
     LeftRole { role: String, hosts: Vec<String> },
 }
@@ -109,6 +113,11 @@ impl fmt::Display for Warning {
                 f,
                 "rotate {file}: it is no longer for {}, which had it",
                 hosts.join(", ")
+            ),
+            Warning::OldSecret(file) => write!(
+                f,
+                "the old text of {} returns, and may no longer be valid; the next push of the site runs its command again",
+                file.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(file).as_bstr()
             ),
             Warning::LeftRole { role, hosts } => write!(f, "the role {role} is taken from {}", hosts.join(", ")),
             Warning::Published { from, to } => {
@@ -349,8 +358,10 @@ impl Staging<'_> {
             .iter()
             .map(|name| self.targets.registry.known_host(name))
             .collect();
+        let mut warnings = losses::lost_secrets(sides.each_ref(), &hosts);
+        warnings.extend(losses::returning_secrets(sides.each_ref(), &hosts));
         Ok(Review {
-            warnings: losses::lost_secrets(sides.each_ref(), &hosts),
+            warnings,
             ..Review::default()
         })
     }
@@ -390,6 +401,8 @@ impl Staging<'_> {
         );
 
         let names: Vec<_> = hosts.iter().map(|host| normalized_host_name(host)).collect();
+        let listed: Vec<_> = list.hosts.iter().map(|host| host.name.clone()).collect();
+        let new_logins = Logins::new(self.master, frozen, &outline, &listed);
         let mut leaving = BTreeMap::<String, BTreeSet<String>>::new();
         for number in revisions {
             // A lost revision counts as an empty tree. A push is the remedy for the loss, so the loss must not prevent the push.
@@ -409,10 +422,12 @@ impl Staging<'_> {
                 .map(|name| targets.registry.known_host(name))
                 .collect();
             change.warnings.extend(losses::lost_secrets(sides, &moving));
+            change.warnings.extend(losses::returning_secrets(sides, &moving));
             if rules.confirms_losses {
+                let logins = LoginChange::new(Logins::new(self.master, &old, &old_outline, &listed), &new_logins);
                 let lost = |host: &KnownHost<'_>| {
                     let user = users.get(host.name)?.unwrap_or("root");
-                    let file = losses::lost_login_file(sides, *host, user, &contents)?;
+                    let file = logins.lost_file(*host, user)?;
                     Some((host.name.into(), file))
                 };
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::decrypted::in_memory;
 use super::frozen::{FrozenTree, below, identity_path};
 use super::{Assignment, persons};
 use crate::downloads::DownloadStore;
 use crate::history::{GOLDEN, SECRET_SUFFIX, VALUES, class_of};
 use crate::registry::access::{Access, Site};
+use crate::secrets::in_memory;
 use dsau_policy::SiteRules;
 use dsau_policy::data::ValueFile;
 use dsau_policy::role_paths::{ROLES, RolePath, description_of_role};

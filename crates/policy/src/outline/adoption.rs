@@ -1,5 +1,7 @@
 //! The assignments of `AdoptPaths` in an outline.
 
+use bstr::ByteSlice;
+
 use super::imports::Guard;
 use super::{HostClasses, Membership, Outline};
 use crate::PolicyError;
@@ -29,7 +31,7 @@ impl Outline {
         for (assignment, _) in self.adoptions() {
             for value in &assignment.values {
                 if let Value::Word(word, _) | Value::Text(word, _) = value
-                    && !word.starts_with(b"$")
+                    && !word.trim_start_with(|c| c == '-').starts_with(b"$")
                     && !is_valid(word)
                 {
                     let error = PolicyError::new(&assignment.pos, format!("invalid path '{word}' in {ADOPT_PATHS}"));

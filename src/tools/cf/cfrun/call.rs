@@ -105,6 +105,9 @@ impl<'a> Call<'a> {
 
         if options.in_order {
             check_order(&hosts, &missing, !options.hosts.is_empty())?;
+            if options.preview {
+                print_order(&hosts);
+            }
         }
 
         // A rollback, a rerun and a stored revision have the roles of an earlier day, which no update can change.
@@ -468,6 +471,9 @@ fn rollout_failed(error: RolloutError) -> Fail {
         RolloutError::SilentInOrder(_) => {
             fail.hint("no host was changed; repeat the command when it answers, or leave it out")
         }
+        RolloutError::PausedAtStart(_) => {
+            fail.hint("no host was changed; repeat the command after 'cfagent --resume' there, or leave it out")
+        }
         RolloutError::PausedInOrder(_) => {
             fail.hint("the hosts before it keep the revision; repeat the command after 'cfagent --resume' there")
         }
@@ -499,6 +505,14 @@ fn check_order(hosts: &[&CfrunHost], missing: &[String], is_named: bool) -> Resu
         .hint("push to the hosts after it with a second command")),
         _ => Ok(()),
     }
+}
+
+fn print_order(hosts: &[&CfrunHost]) {
+    let mut names = host_names(hosts);
+    if let Some(position) = own_host::position(hosts) {
+        names[position..].rotate_left(1);
+    }
+    stderr_line(&format!("cfrun: the order would be: {}", names.join(", ")));
 }
 
 fn host_names<'a>(hosts: &[&'a CfrunHost]) -> Vec<&'a str> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::tools::cf::{cfrole, site};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::text::{counted, did_you_mean};
+use dsau_master::checkout::check_complete;
 use dsau_master::names::find_listed;
 use dsau_policy::Severity;
 use dsau_site_check::{Purpose, Site};
@@ -20,6 +21,9 @@ pub struct CheckOptions {
     /// With --check: print this value, or the golden file of this absolute path, for each host, and what it overrides
     #[arg(long, value_name = "NAME", requires = "check", conflicts_with_all = ["output_dir", "json"])]
     explain: Option<String>,
+    /// With --check: fail on all that would stop a push which introduces it, and on an incomplete checkout
+    #[arg(long, requires = "check", conflicts_with = "explain")]
+    as_push: bool,
 }
 
 /// Checks the site in `dir` for all hosts of its `cfrun.hosts`. Hosts on the command line do not narrow the check: they only select
@@ -51,7 +55,14 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
         return explain(&site, name, &hosts);
     }
 
-    let mut problems = site.findings(Purpose::Check);
+    let purpose = if options.site.as_push {
+        let canonical = dir.canonicalize().unwrap_or(dir.into());
+        check_complete(&canonical).map_err(|refusal| Fail::new(Exit::Failed, &refusal).hint(refusal.remedy()))?;
+        Purpose::FirstPush
+    } else {
+        Purpose::Check
+    };
+    let mut problems = site.findings(purpose);
     problems.retain(|problem| options.verbose || options.debug || problem.finding.severity != Severity::Note);
     if options.json {
         site::print_json(problems.iter().map(site::json))?;

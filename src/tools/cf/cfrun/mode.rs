@@ -5,6 +5,7 @@
 use bstr::{BString, ByteSlice};
 
 use super::Options;
+use dsau_base::diag::Fail;
 use dsau_master::push::{Kind, Pace};
 use dsau_master::{Master, staging};
 
@@ -50,8 +51,23 @@ impl Action {
 /// The batches of `--rebuild`, unless it is given others.
 const REBUILD_BATCHES: &str = "1,25%";
 
-/// Sets the options that `--rebuild` and `--migrate` stand for.
+/// A preview has no batches, but it can show the order of `--in-order`.
+pub fn check_batches(options: &Options) -> Result<(), Fail> {
+    match (options.batch.is_some(), options.in_order, options.preview) {
+        (false, true, false) => Err(Fail::usage("--in-order needs --batch or --preview")),
+        (true, false, true) => Err(Fail::usage(
+            "--batch cannot be used with --preview, except with --in-order",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Sets the options that others stand for.
 pub fn add_implied(options: &mut Options, agent_options: &mut Vec<BString>) {
+    options.exit_status |= options.fail_paused;
+    if options.preview {
+        options.batch = None;
+    }
     if options.rebuild.is_some() && pace(options, agent_options) == Pace::AtOnce {
         options.batch = REBUILD_BATCHES.parse().ok();
     }

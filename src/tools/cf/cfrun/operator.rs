@@ -17,7 +17,9 @@ use crate::tools::cf::{policy_check, site};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::checkout::{Gap, git_repository};
-use dsau_master::push::{Doubt, Move, Notice, Operator, Origin, Pace, PushError, Request, Source, SourceError};
+use dsau_master::push::{
+    Doubt, Move, Notice, Operator, Origin, Pace, PushError, Request, Source, SourceError, lacking,
+};
 use dsau_master::staging::{RollbackError, StagingError, StopCause};
 
 /// Files or warnings that a push prints.
@@ -73,6 +75,17 @@ pub fn failed(error: PushError) -> Fail {
                 .hint(format!("{NOT_PUSHED}; upgrade dsau there, {}", lack.remedy));
         }
         PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
+        PushError::SecretCommands(error) => return fetching::failed(error).hint(NOT_PUSHED),
+        PushError::MissingSecret(missing) => {
+            let hosts = folded_strings(&missing.hosts);
+            return Fail::new(Exit::Failed, error.to_string()).hint(format!("{NOT_PUSHED}; {hosts} would get that secret"));
+        }
+        PushError::Refused(Doubt::Behind { .. }) => {
+            "nothing was pushed; pull or merge that commit, or confirm with --allow-stale"
+        }
+        PushError::Refused(Doubt::Foreign(_)) => {
+            "nothing was pushed; check the directory and the master, or replace the whole site with --allow-stale"
+        }
         PushError::Source(SourceError::Checkout(refusal)) => {
             return Fail::new(Exit::Failed, refusal).hint(format!("{NOT_PUSHED}; {}", refusal.remedy()));
         }
@@ -236,6 +249,9 @@ impl Operator for Terminal<'_> {
             Doubt::EmptiedRoles(_) => false,
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Stale { .. } | Doubt::Outdated { .. } => self.options.allow_stale,
+            // A script has had the warning.
+            Doubt::Behind { .. } => self.options.allow_stale || !question::can_ask(),
+            Doubt::Foreign(_) => return self.options.allow_stale,
             Doubt::Readable(_) => self.options.allow_readable,
             Doubt::EndsStrict => self.options.allow_non_strict,
         };
@@ -327,11 +343,7 @@ impl Operator for Terminal<'_> {
                 commit,
                 is_shallow,
             } => {
-                let what = if is_shallow {
-                    "this clone is too shallow to tell whether it has"
-                } else {
-                    "this checkout lacks"
-                };
+                let what = lacking(is_shallow);
                 stderr_line(&format!(
                     "cfrun: warning: {what} the commit of revision {revision}, which it replaces: {commit}"
                 ));
@@ -356,6 +368,12 @@ impl Operator for Terminal<'_> {
             Notice::Unfetched(error) => {
                 stderr_line(&format!("cfrun: warning: {error}"));
                 stderr_line("  hint: no host of this push gets that download");
+            }
+            Notice::MissingSecret(missing) => {
+                stderr_line(&format!("cfrun: warning: {missing}"));
+                stderr_line(
+                    "  hint: no host of this push gets that secret; the revision keeps its last text, if it has one",
+                );
             }
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
             Notice::Departed(departures) => {

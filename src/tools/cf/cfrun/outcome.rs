@@ -101,9 +101,8 @@ impl Outcome {
         }
     }
 
-    /// A line for each pause, with its hosts.
-    pub fn pauses(&self, hosts: &[&CfrunHost], is_dry: bool) -> Vec<String> {
-        let verb = if is_dry { "a push would skip" } else { "skipped" };
+    /// A line for each pause, with its hosts. `verb` says what has become of them.
+    pub fn pauses(&self, hosts: &[&CfrunHost], verb: &str) -> Vec<String> {
         let line =
             |(pause, numbers): (&String, &Vec<usize>)| format!("cfrun: {verb} {}: {pause}", names(hosts, numbers));
         self.pauses.iter().map(line).collect()

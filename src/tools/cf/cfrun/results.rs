@@ -299,7 +299,12 @@ impl<'a> Results<'a> {
         }
 
         let is_dry = self.records.is_none();
-        let pauses = self.outcome.pauses(self.hosts, is_dry);
+        let verb = match (is_dry, options.in_order) {
+            (false, _) => "skipped",
+            (true, false) => "a push would skip",
+            (true, true) => "a push in this order would not begin because of",
+        };
+        let pauses = self.outcome.pauses(self.hosts, verb);
         let failures = self.outcome.failures(self.hosts);
         for line in pauses.iter().chain(&failures) {
             stderr_line(line);
@@ -346,7 +351,10 @@ impl<'a> Results<'a> {
                 self.shown_summary()
             ));
         }
-        if (options.exit_status && !failed.is_empty()) || self.has_withheld {
+        if (options.exit_status && !failed.is_empty())
+            || (options.fail_paused && !pauses.is_empty())
+            || self.has_withheld
+        {
             Exit::Failed
         } else {
             Exit::Done

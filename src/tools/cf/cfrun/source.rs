@@ -3,7 +3,7 @@
 //! A push that has to wait for the lock *pins* its tree first: it takes a snapshot, so that edits made during the wait are not pushed.
 
 use super::remote::job;
-use super::{Options, operator, role};
+use super::{Options, operator, role, secret_commands};
 use crate::tools::fan::master::enclosing_site;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::sys::Paths;
@@ -22,7 +22,12 @@ pub fn offer(options: &Options) -> Result<Offer, Fail> {
                 .hint("name a clone with --from, or have the hosts run their revisions with --no-freeze"),
         );
     };
-    Offer::of(&dir).map_err(failed)
+    let mut offer = Offer::of(&dir).map_err(failed)?;
+    if offer.has_secret_commands() {
+        let dir = offer.directory();
+        offer.set_command_outputs(secret_commands::run_all(&dir, &dir)?);
+    }
+    Ok(offer)
 }
 
 fn receive_checkout(master: &Master) -> Result<Source, Fail> {
@@ -82,6 +87,13 @@ pub fn take_turn(master: Option<&Master>, options: &Options, kind: Kind, pace: P
         Some(dir) => Source::checkout(master, dir).map_err(failed)?,
         None => Source::working_tree(master),
     };
+    if freezes
+        && !job::is_relayed()
+        && let Some(site) = source.with_secret_commands()
+    {
+        source.command_outputs = secret_commands::run_all(site, source.dir())?;
+    }
+
     let mut before_waiting = || {
         if freezes {
             source.pin(master).map_err(failed)

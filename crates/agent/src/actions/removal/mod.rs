@@ -190,15 +190,21 @@ fn keep_originals(run: &Run<'_>, At { dir, name, path }: At<'_>, entry: &Copied)
     }
 }
 
-/// Removes the backups of a file that are unchanged copies too. They would keep the content that the host is to lose.
+/// Removes the backups of a file that are unchanged copies too. They would keep the content that the host is to lose. Any other
+/// backup beside an adopted file moves to its originals.
 fn remove_backups(run: &mut Run<'_>, path: &Path, entry: &Copied) -> io::Result<()> {
     for backup in &adoption::backups_of(&run.query, path) {
         // The repository may not exist. In a dry run, the backup must be both in the plan and on the disk.
         if let Ok(place) = run.effects.files.place(backup)
             && (run.effects.files.is_empty() || run.effects.files.look_at(&place).is_ok_and(|meta| meta.is_some()))
             && let Ok(Some(meta)) = place.dir.look(place.name())
-            && entry.is_unchanged(&place.dir, place.name(), &meta)?
         {
+            if !entry.is_unchanged(&place.dir, place.name(), &meta)? {
+                if !is_adopted(run, path, entry) || meta.is_dir() || backup.parent() != path.parent() {
+                    continue;
+                }
+                adoption::keep(run, &place.dir, place.name(), path)?;
+            }
             run.effects
                 .change(FileChange::step(Operation::unlink(At::of(&place))))?;
         }

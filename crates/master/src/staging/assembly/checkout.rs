@@ -1,11 +1,9 @@
 //! Makes the tree of a checkout independent of the clone that it came from.
 
+use crate::checkout::READ_BY_OTHERS;
 use crate::history::{ObjectKind, TreeState};
 use dsau_policy::SiteRules;
 use dsau_transfer::fsx::PERSON;
-
-/// The read permissions of the group and of all other users.
-const READ_BY_OTHERS: u32 = 0o044;
 
 /// Removes what comes from the account that has made a checkout, so that one commit gives the same tree from every clone. `git_mode`
 /// is the mode with which git creates files there.
