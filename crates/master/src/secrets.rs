@@ -1,5 +1,6 @@
 //! The master's age identity, and encryption and decryption by age(1). A revision keeps only the encrypted files.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,9 @@ use dsau_transfer::state::Store;
 pub const MAX_SECRET: u64 = 16 << 20;
 /// The file of the master's private key. It is in the records, which move with the package of a cluster.
 const IDENTITY: &str = "age-identity";
+
+/// The results of the commands of a site, by the paths of their secrets: the encrypted output, or why there is none.
+pub type CommandOutputs = BTreeMap<String, Result<String, String>>;
 
 pub fn identity_file(master: &Master) -> PathBuf {
     master.records().join(IDENTITY)

@@ -91,7 +91,7 @@ impl Site {
             }
         }
 
-        all.add(self.role_findings(), &[]);
+        all.add(self.role_findings(purpose), &[]);
         self.report(all, purpose)
     }
 

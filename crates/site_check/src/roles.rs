@@ -2,13 +2,14 @@
 
 use bstr::ByteSlice;
 
+use crate::Purpose;
 use crate::Site;
 use crate::host::own_classes;
 use crate::problem::site_error;
 use crate::tree::{ENCRYPTED, Tree};
 use dsau_base::text::is_typo;
 use dsau_policy::role_paths::{ROLE_DESCRIPTION, ROLE_RULES, ROLES, RolePart, RolePath, rules_of_role};
-use dsau_policy::{Finding, Outline, SiteNames, canonify};
+use dsau_policy::{Finding, Outline, Severity, SiteNames, canonify};
 use dsau_rules::BytesPath;
 use dsau_transfer::fsx::{Entry, Kind};
 
@@ -21,7 +22,7 @@ const RESERVED: [&str; 9] = [
 ];
 
 impl Site {
-    pub(super) fn role_findings(&self) -> Vec<Finding> {
+    pub(super) fn role_findings(&self, purpose: Purpose<'_>) -> Vec<Finding> {
         let mut found: Vec<_> = self
             .tree
             .roles
@@ -49,7 +50,13 @@ impl Site {
                 "move or copy the roles here",
             ));
         }
-        found.extend(self.roles_without_rules());
+        for mut finding in self.roles_without_rules() {
+            // The push that takes the rules from a role needs a confirmation.
+            if matches!(purpose, Purpose::FirstPush) && self.outline.site_rules().confirms_losses {
+                finding.severity = Severity::Error;
+            }
+            found.push(finding);
+        }
         found
     }
 
@@ -111,7 +118,7 @@ impl Site {
     }
 
     /// Finds the directories in `roles` that have the name of a group, but no `role.cf`. Such a directory is reported if it looks like
-    /// an unfinished role: it is empty, or has `defaults.toml` or `files`. It is not reported if a rule copies from it, because it is
+    /// an unfinished role: it is empty, or has `defaults.toml`, `role.toml` or `files`. It is not reported if a rule copies from it, because it is
     /// then used as a plain directory.
     fn roles_without_rules(&self) -> Vec<Finding> {
         let mut found = Vec::new();
@@ -132,7 +139,7 @@ impl Site {
                 .get(dir.as_bytes())
                 .is_some_and(|entry| entry.kind == Kind::Dir)
                 && Tree::below(&self.tree.entries, dir.as_bytes()).next().is_none();
-            if (is_empty || has("defaults.toml") || has("files")) && !is_copied() {
+            if (is_empty || has("defaults.toml") || has("role.toml") || has("files")) && !is_copied() {
                 let message = format!("{dir} has no {ROLE_RULES}, so it is not a role");
                 let hint = Some(format!(
                     "create {dir}/{ROLE_RULES}, which may be empty; for a submodule, run 'git submodule update --init'"

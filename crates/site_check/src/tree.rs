@@ -73,8 +73,8 @@ pub(super) struct Tree {
     pub directory_classes: HashSet<BString>,
     pub allowances: Vec<Allowance>,
     pub empty_secrets: Vec<Finding>,
-    /// The secrets from commands that only a push will add. `entries` has each as an encrypted file, which is on no disk.
-    pub absent_secrets: BTreeSet<BString>,
+    /// The secrets from commands that only a push will add, with their commands. `entries` has each as an encrypted file.
+    pub absent_secrets: BTreeMap<BString, String>,
     /// The errors for secrets that have both a command and a file. In a revision, that file is the output of the command.
     pub doubled_secrets: Vec<PolicyError>,
     /// Caches of [`Tree::class_names`] and [`Tree::beginning`].
@@ -139,7 +139,7 @@ impl Tree {
             errors: Vec::new(),
             allowances: Vec::new(),
             empty_secrets: Vec::new(),
-            absent_secrets: BTreeSet::new(),
+            absent_secrets: BTreeMap::new(),
             doubled_secrets: Vec::new(),
         };
 
@@ -362,7 +362,7 @@ impl Tree {
                 .with_hint(Some(hint)));
         }
 
-        if self.absent_secrets.contains(path) {
+        if self.absent_secrets.contains_key(path) {
             return Ok(());
         }
 

@@ -1,7 +1,7 @@
 //! Lets the commands of one script share the passwords of sudo, so that each is typed once: see `--sudo` in cexec(1).
 //!
 //! The commands of a script have its process group. The first that is given a password starts a *keeper* in that group, which has the
-//! password only in its memory, and tells it only to that user's processes in that group. A command that is typed at a shell leads its
+//! password only in its memory, and tells it only to that user's processes in or below that group. A command that is typed at a shell leads its
 //! own group, and keeps nothing.
 
 use std::collections::HashMap;
@@ -18,9 +18,11 @@ use bstr::ByteSlice;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::prctl::set_dumpable;
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
-use nix::unistd::{Pid, geteuid, getpgid, getpgrp, getpid};
+use nix::unistd::{Pid, geteuid, getpgrp, getpid, tcgetpgrp};
 
+use super::password_prompt;
 use dsau_base::sys::confine;
+use dsau_base::sys::procfs::Stat;
 use dsau_base::sys::session::{self, ProcessId};
 
 /// The name under which `dsau` is the keeper. Its standard input is the listening socket.
@@ -70,7 +72,16 @@ fn ask_keeper(script: ProcessId, request: &[u8]) -> io::Result<Vec<u8>> {
 
 /// The password that an earlier command of this script was given for a place, such as a master. Empty if there is none.
 pub fn recall(place: &str) -> Vec<u8> {
-    let known = script().and_then(|script| ask_keeper(script, place.as_bytes()).ok());
+    // timeout(1) gives its command a process group of its own, while the script keeps the terminal.
+    let foreground = password_prompt::terminal().ok().and_then(|tty| tcgetpgrp(tty).ok());
+    let scripts = [
+        script(),
+        foreground.and_then(|group| session::identify(group.as_raw().unsigned_abs())),
+    ];
+    let known = scripts
+        .into_iter()
+        .flatten()
+        .find_map(|script| ask_keeper(script, place.as_bytes()).ok());
     known.unwrap_or_default()
 }
 
@@ -116,7 +127,8 @@ pub fn serve() -> io::Result<()> {
 /// Answers one request, and returns the process that has made it.
 fn answer(mut stream: &UnixStream, passwords: &mut HashMap<Vec<u8>, Vec<u8>>) -> io::Result<Option<ProcessId>> {
     let pid = peer(stream)?;
-    if getpgid(Some(pid))? != getpgrp() {
+    let mut ancestors = std::iter::successors(Stat::of(pid.as_raw()), |process| Stat::of(process.parent));
+    if !ancestors.any(|process| process.group == getpgrp().as_raw()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
 

@@ -3,10 +3,11 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 
-use nix::sys::signal::{Signal, raise};
+use nix::sys::signal::{Signal, killpg, raise};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
+use nix::unistd::{getpgrp, tcgetpgrp};
 
-use dsau_base::diag::{Exit, Fail};
+use dsau_base::diag::{Exit, Fail, stderr_line};
 
 /// The longest password, in bytes.
 const MAX_PASSWORD: usize = 1024;
@@ -59,12 +60,28 @@ pub fn terminal() -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open("/dev/tty")
 }
 
+/// A job in the background stops until it is continued. Unless it has the terminal then, it fails: the kernel would stop it again, so
+/// that no signal but SIGKILL could end it.
+fn wait_for_foreground(tty: &File) -> io::Result<()> {
+    let is_in_background = || tcgetpgrp(tty).is_ok_and(|group| group != getpgrp());
+    if is_in_background() {
+        stderr_line("dsau: a password is needed, but this job is in the background; use fg, or 'timeout --foreground'");
+        killpg(getpgrp(), Signal::SIGTTOU)?;
+    }
+    if is_in_background() {
+        return Err(io::Error::other("the job is in the background"));
+    }
+    Ok(())
+}
+
 /// Asks on the controlling terminal, not on standard input. `None` without a terminal; an error of kind `Interrupted`
 /// after Control-C or Control-D.
 pub fn ask(question: &str) -> io::Result<Option<Vec<u8>>> {
     let Ok(tty) = terminal() else {
         return Ok(None);
     };
+
+    wait_for_foreground(&tty)?;
 
     // Echo goes off before the question is written: a program such as expect answers at once.
     let mut hidden = NoEcho::begin(tty)?;

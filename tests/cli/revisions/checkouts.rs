@@ -141,6 +141,7 @@ fn stale_clone_locks_nobody_out() {
     testkit::needs!("git");
     let site = Site::staged(2);
     let repo = repository(&site);
+    site.deploy(&repo, &[]).success();
     site.write("inputs/update.conf", "control:\n policyhost = ( 127.0.0.9 )\n");
     site.write("inputs/cfservd.conf", "control:\n domain_list = ( \"*.a,*.new\" )\n");
     sh(

@@ -97,8 +97,15 @@ fn clone_of_another_site_is_refused() {
     assert_eq!(site.motds(), ["one"]);
 
     site.deploy(&clone, &["--allow-stale"]).success();
-    commit(&clone, "shares a commit");
-    site.deploy(&clone, &[]).success();
+    commit(&clone, "shares");
+    assert!(!push_typed(&site, &clone, "no").contains(QUESTION));
+
+    let fork = clone.with_file_name("fork");
+    sh(&clone, "git clone -q . ../fork");
+    commit(&fork, "fork");
+    assert!(push_typed(&site, &fork, "no").contains("names another master and other hosts"));
+    assert_eq!(site.motds(), ["shares"]);
+    site.deploy(&fork, &[]).success();
 }
 
 #[test]
@@ -129,12 +136,15 @@ fn only_chmod_decides_a_mode() {
     assert_eq!(private_after(add_private), private);
     for script in [
         "umask 077; git pull -q --no-rebase --no-edit",
+        "sleep 1.1; echo edit >>dir/pulled; git commit -qam Edit",
         "git status; git commit -q --allow-empty -m Later",
         "umask 077; git checkout -q -b topic; echo new >written; sleep 0.1; git add -A; git commit -qm New",
         "umask 027; git checkout -q -; git merge -q topic",
     ] {
         assert_eq!(private_after(script), private, "{script}");
     }
+    sh(&clone, "chmod 600 master_files/all/motd");
+    assert!(push_typed(&site, &clone, "no").contains("master_files/all/motd is private only in this checkout"));
     assert_eq!(
         private_after("chmod 600 motd; chmod 700 dir"),
         "copied=600 dir=700 key=600 motd=600"

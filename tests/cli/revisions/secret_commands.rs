@@ -94,10 +94,36 @@ fn secret_is_delivered_rotated_and_rolled_back() {
     site.cfrun(&["--no-freeze"]).success();
     site.cfrun(&["--retry"]).success();
     site.cfrun(&["--check", site.path("").to_str().unwrap()]).success();
-    assert_eq!(vault.runs(), runs);
+    fs::write(site.master().records().join("targets"), "damaged").unwrap();
+    staging::enable(&site.master()).unwrap();
+    assert_eq!((vault.served(), vault.runs()), ("text-two".into(), runs));
 
     assert!(!site.path("master_files/first").exists());
     assert_eq!(sh(vault.home(), "grep -rl 'text-\\(one\\|two\\)' ."), "./store\n");
+}
+
+#[test]
+fn outdated_store_does_not_undo_a_rotation_unasked() {
+    testkit::needs!("age");
+    let vault = Vault::new();
+    let site = &vault.0;
+    vault.allow();
+    site.cfrun(&[]).success();
+    vault.store("text-two");
+    for motd in 0..6 {
+        site.push(&motd.to_string(), &[]);
+    }
+
+    vault.store("text-one");
+    assert!(on_terminal(site.command(&[]), "no").contains("prints an old text"));
+    assert_eq!(vault.served(), "text-two");
+    site.cfrun(&[]).success().stderr(contains("prints an old text"));
+    assert_eq!(vault.served(), "text-one");
+
+    let gate = || site.cfrun(&["--check", site.path("").to_str().unwrap(), "--as-push"]);
+    gate().success();
+    site.write("recipients", "age1xyz");
+    gate().code(1).stderr(contains("cannot encrypt"));
 }
 
 #[test]
@@ -148,6 +174,7 @@ fn failure_stops_only_pushes_that_need_the_secret() {
             "denied: (secret)",
         ),
         ("echo", "printed nothing"),
+        (r"printf 'half-text\n\033[00m'", "listing of a folder"),
         (
             "echo half-text; sleep 1077 & echo $! >pid; wait",
             "timed out after 5 seconds",
@@ -214,4 +241,21 @@ fn branch_cannot_reach_the_command_through_a_script() {
     push.current_dir(&clone).env("HOME", vault.home());
     Command::from_std(push).assert().success();
     assert_eq!(vault.served(), "of the user");
+}
+
+#[test]
+fn two_commands_for_one_file_tie() {
+    let policy =
+        "classes: a = ( web1 ) b = ( web1 ) copy: /cfengine_master/master_files dest=/ classdirs=true server=m\n";
+    let site = Site::strict(1, "");
+    site.write("inputs/cfagent.conf", &format!("{STRICT}{policy}"));
+    site.write("inputs/cfrun.hosts", "web1\n");
+    site.write("recipients", "");
+    for (second, status) in [("one", 0), ("two", 1)] {
+        site.write(
+            FILE,
+            &format!("'master_files/a/key' = 'one'\n'master_files/b/key' = '{second}'"),
+        );
+        site.cfrun(&["--check", site.path("").to_str().unwrap()]).code(status);
+    }
 }

@@ -104,6 +104,10 @@ fn gate_fails_on_what_stops_a_push_and_on_nothing_else() {
     for (script, status) in [
         ("rule 'shellcommands: \"/bin/mkdir /x\"'", 0),
         ("rule 'directories: /x when=unknown'", 1),
+        (
+            "mkdir -p ../roles/app; touch ../roles/app/role.toml; rule 'classes: app = ( web1 )'",
+            1,
+        ),
         ("echo 'a b' >>../inputs/cfrun.hosts", 1),
         (
             "cd ..; git init -q; git add -A; git commit -qm First; git sparse-checkout set inputs",

@@ -96,11 +96,11 @@ impl Traces {
                 .metadata()
                 .ok()
         });
-        if let Some(stored) = stored.filter(|stored| birth(stored) >= born) {
-            return is_written_once && readers(&stored) == readers(meta);
+        if is_written_once && let Some(stored) = stored.filter(|stored| birth(stored) >= born) {
+            return readers(&stored) == readers(meta);
         }
 
-        // Of two files at the same distance, the one that disagrees counts.
+        // Any other file has kept the mode of its birth. Of two files at the same distance, the one that disagrees counts.
         let nearest = self
             .births()
             .iter()

@@ -1,13 +1,15 @@
 //! Adds the secrets from commands to the tree of a push, as ordinary encrypted files. The commands have run where `cfrun` was typed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 use bstr::ByteSlice;
 
 use super::{Kind, Notice, Operator, Origin, PushError, Request, Source};
 use crate::Master;
-use crate::history::{Contents, MAX_POLICY, ObjectKind, PushLog, RECIPIENTS, TreeObject, TreeState, class_of};
+use crate::history::{
+    Contents, MAX_POLICY, ObjectKind, Push, PushLog, RECIPIENTS, SECRET_SUFFIX, TreeObject, TreeState, class_of,
+};
 use crate::registry::access::Site;
 use crate::secrets::{decrypt, in_memory};
 use crate::staging::{Staging, StagingError};
@@ -17,11 +19,9 @@ use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::secret_commands::{SECRET_COMMANDS, SecretCommand};
 use dsau_transfer::state::key_of;
 
-/// The newest trees of the history in which earlier texts are looked for, besides the revisions in use.
-const RECENT_TREES: usize = 8;
-
-/// The results of the commands, by the paths of their secrets: the encrypted output, or why there is none.
-pub type CommandOutputs = BTreeMap<String, Result<String, String>>;
+/// Earlier texts are looked for in the revisions in use, in this many of the newest trees, and in this many that have changed a secret.
+const RECENT_TREES: usize = 4;
+const CHANGING_TREES: usize = 12;
 
 /// A secret that a push cannot provide.
 #[derive(Debug, thiserror::Error)]
@@ -121,6 +121,9 @@ fn earlier_trees(staging: &Staging<'_>, log: &PushLog) -> Vec<TreeState> {
         .filter(|number| seen.insert(*number))
         .take(RECENT_TREES)
         .collect();
+    let has_changed_secret = |push: &&Push| push.changes.iter().any(|(_, path)| path.ends_with(SECRET_SUFFIX));
+    let changing = pushes.iter().rev().filter(has_changed_secret).map(|push| push.tree);
+    numbers.extend(changing.filter(|number| seen.insert(*number)).take(CHANGING_TREES));
     numbers.extend(
         staging
             .targets()

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Origin, Source};
+use super::{Doubt, Origin, Source};
 use crate::Master;
 use crate::checkout::{Ancestry, base_of};
 use crate::history::{CLIENTS, outline_in};
@@ -20,9 +20,9 @@ fn machines(site: &Path) -> (Vec<String>, Vec<String>) {
 }
 
 /// To be called before the source is given the master's own settings.
-pub(super) fn is_foreign(master: &Master, source: &Source) -> bool {
+pub(super) fn doubt(master: &Master, source: &Source) -> Option<Doubt> {
     if !matches!(source.origin(), Origin::Checkout(_)) {
-        return false;
+        return None;
     }
 
     let (masters, hosts) = machines(source.dir());
@@ -36,13 +36,18 @@ pub(super) fn is_foreign(master: &Master, source: &Source) -> bool {
     let is_comparable =
         (!masters.is_empty() && !own_masters.is_empty()) || (!hosts.is_empty() && !own_hosts.is_empty());
     if !is_comparable || overlap(&masters, &own_masters) || overlap(&hosts, &own_hosts) {
-        return false;
+        return None;
     }
 
     let pushes = master.push_log().and_then(|log| log.pushes()).unwrap_or_default();
     let mut commits: Vec<_> = pushes.iter().rev().map(|push| base_of(&push.commit)).collect();
     commits.dedup();
-    !commits
-        .iter()
-        .any(|commit| source.ancestry(commit, &pushes) == Some(Ancestry::Contained))
+    let is_contained = |commit: &String| source.ancestry(commit, &pushes) == Some(Ancestry::Contained);
+    if !commits.iter().any(is_contained) {
+        return Some(Doubt::Foreign(source.name()));
+    }
+
+    // One repository may serve two masters, so only the first push of such a clone is in doubt.
+    let is_known = pushes.iter().any(|push| push.from == source.place());
+    (!is_known).then(|| Doubt::OtherMachines(source.name()))
 }

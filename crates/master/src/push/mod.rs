@@ -62,7 +62,7 @@ use crate::history::{Mark, Push, TreeState};
 use crate::rollout::{Batches, DrainLimit, Event, LostHosts, Migrations, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
 use crate::{Master, PushLock};
-pub use command_secrets::{CommandOutputs, MissingSecret};
+pub use command_secrets::MissingSecret;
 use dsau_base::sys::memory::release_free_heap;
 use dsau_download::Progress;
 use dsau_policy::download::Download;
@@ -146,6 +146,15 @@ pub enum Doubt {
     /// Nobody is asked, because a person who has mistaken the directory would agree.
     #[error("{0} seems to be another site: it shares no commit, policyhost or host with this one")]
     Foreign(String),
+    /// Only a person is asked; a script gets a warning.
+    #[error("{0} names another master and other hosts than this site has")]
+    OtherMachines(String),
+    /// Only a person is asked; a script gets a warning.
+    #[error("the command for {0} prints an old text, which a later push has replaced")]
+    OldSecret(BString),
+    /// Only a person is asked; a script gets a warning.
+    #[error("{} is private only in this checkout, and will become private on the hosts{}", .0[0], others(.0.len()))]
+    Closed(Vec<BString>),
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]

@@ -163,7 +163,7 @@ impl Prepared<'_> {
         };
         let frozen = if rollback.is_new {
             let (frozen, checked) = self.freeze(staging, &mut source, request, operator)?;
-            self.review(staging, &frozen, checked, request, operator)?;
+            self.review(staging, (&frozen, source.origin()), checked, request, operator)?;
             frozen
         } else if is_restored {
             let mut frozen = staging.freeze()?;

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
-use super::CommandOutputs;
 use super::source_error::{SourceError, site_directory};
 use super::upload::{Offer, Refusal, Uploader};
 use crate::Master;
 use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError, Lineage};
 use crate::groups::Groups;
 use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState};
+use crate::secrets::CommandOutputs;
 use crate::staging::assembly::{self, CopyOf};
 use dsau_policy::secret_commands::SECRET_COMMANDS;
 use dsau_transfer::fsx::is_work_file;

@@ -115,8 +115,8 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        if super::foreign::is_foreign(self.master, source) {
-            request.settle(Doubt::Foreign(source.name()), operator)?;
+        if let Some(doubt) = super::foreign::doubt(self.master, source) {
+            request.settle(doubt, operator)?;
         }
 
         let ignored = source.ignored();
@@ -140,7 +140,7 @@ impl Prepared<'_> {
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
         super::old_agents::check(staging, &frozen, request, operator)?;
-        self.review(staging, &frozen, checked, request, operator)?;
+        self.review(staging, (&frozen, source.origin()), checked, request, operator)?;
         self.plan_migrations(staging, (&frozen, source.dir()), request, operator)?;
         request.check_stopped(staging, &frozen, self.rules, &self.migrations, operator)?;
         if let Some((revision, hosts)) = staging.spread_rollback(&frozen, request.hosts)?
@@ -263,7 +263,7 @@ impl Prepared<'_> {
     pub(super) fn review(
         &self,
         staging: &Staging<'_>,
-        frozen: &TreeState,
+        (frozen, origin): (&TreeState, &Origin),
         checked: Checked,
         request: &Request<'_>,
         operator: &mut dyn Operator,
@@ -274,7 +274,20 @@ impl Prepared<'_> {
         }
 
         let opened = review.opened(|paths| checked.stay_private(self.master, request, paths));
+        // A stored revision is known to be old. A command that prints an old text more likely reads an outdated copy of its store.
+        let has_run_commands = request.kind == Kind::Push && !matches!(origin, Origin::Revision(_));
+        let old_secrets = if has_run_commands {
+            review.take_old_secrets()
+        } else {
+            Vec::new()
+        };
         operator.tell(Notice::Review(&review));
+        for secret in old_secrets {
+            request.settle(Doubt::OldSecret(secret), operator)?;
+        }
+        if matches!(origin, Origin::Checkout(_)) && !review.closed.is_empty() {
+            request.settle(Doubt::Closed(Vec::from_iter(review.closed.clone())), operator)?;
+        }
         if !opened.is_empty() {
             request.settle(Doubt::Readable(opened), operator)?;
         }

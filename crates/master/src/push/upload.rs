@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
-use super::CommandOutputs;
 use super::source_error::{SourceError, site_directory};
 use crate::checkout::{Checkout, CheckoutError, Commit, Lineage};
 use crate::history::{ObjectKind, TreeState, path_of};
+use crate::secrets::CommandOutputs;
 use dsau_base::hosts::kernel_host_name;
 use dsau_base::sys::at::open_plain;
 use dsau_policy::secret_commands::SECRET_COMMANDS;

@@ -18,7 +18,9 @@ use super::decrypted::Decrypted;
 use super::frozen::below;
 use super::targets::Targets;
 use super::{Staging, StagingError};
-use crate::history::{GOLDEN, Inputs, ObjectKind, SECRET_SUFFIX, TreeState, class_name, class_of, path_of};
+use crate::history::{
+    GOLDEN, Inputs, ObjectKind, SECRET_SUFFIX, TreeState, WORLD_READ, class_name, class_of, path_of, place_of,
+};
 use crate::registry::access::{Site, network_key};
 pub use audience::Owner;
 use audience::Privacy;
@@ -67,7 +69,7 @@ pub enum Warning {
     OtherNames { host: String, class: String },
     /// These hosts have had a secret, and no longer get it.
     KnownSecret { file: BString, hosts: Vec<String> },
-    /// It is a secret from a command, and goes back to an earlier text.
+    /// It is a secret from a command, named without its suffix, and goes back to an earlier text.
     OldSecret(BString),
     /// These hosts no longer have a role.
     LeftRole { role: String, hosts: Vec<String> },
@@ -114,10 +116,9 @@ impl fmt::Display for Warning {
                 "rotate {file}: it is no longer for {}, which had it",
                 hosts.join(", ")
             ),
-            Warning::OldSecret(file) => write!(
+            Warning::OldSecret(secret) => write!(
                 f,
-                "the old text of {} returns, and may no longer be valid; the next push of the site runs its command again",
-                file.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(file).as_bstr()
+                "the old text of {secret} returns, and may no longer be valid; the next push of the site runs its command again"
             ),
             Warning::LeftRole { role, hosts } => write!(f, "the role {role} is taken from {}", hosts.join(", ")),
             Warning::Published { from, to } => {
@@ -151,6 +152,8 @@ pub struct Review {
     pub lost_role: Option<String>,
     /// The roles that the hosts of the push lose, and that the tree gives to no host.
     pub emptied_roles: Vec<String>,
+    /// The files and directories for hosts that every user could read, and that their own modes now close.
+    pub closed: BTreeSet<BString>,
     /// The files that have become readable on the master, and that a rule keeps private on the hosts. At first the set has the files that
     /// the last push recorded as such. [`Review::opened`] then brings it up to date for this push.
     private_by_rule: BTreeSet<BString>,
@@ -224,6 +227,17 @@ fn directory(path: &BString) -> Option<&BStr> {
 }
 
 impl Review {
+    /// Removes each [`Warning::OldSecret`], and returns its path.
+    pub(crate) fn take_old_secrets(&mut self) -> Vec<BString> {
+        let mut paths = Vec::new();
+        self.warnings.retain(|warning| {
+            let Warning::OldSecret(path) = warning else { return true };
+            paths.push(path.clone());
+            false
+        });
+        paths
+    }
+
     /// What hosts lose, and what becomes less private, when `new` replaces `old`.
     fn of_change(old: &TreeState, new: &TreeState, targets: &Targets, known: &PrivateFiles) -> Review {
         let mut review = Review::of_modes(old, new, known);
@@ -235,6 +249,13 @@ impl Review {
             .into_iter()
             .filter(|(path, _)| old.class_of(path).or(new.class_of(path)).is_some())
         {
+            if let (Some(before), Some(after)) = (old.get(&path), new.get(&path))
+                && before.mode & !after.mode & WORLD_READ != 0
+                && place_of(&path).is_some()
+                && !path.ends_with(SECRET_SUFFIX.as_bytes())
+            {
+                review.closed.insert(path.clone());
+            }
             match [old, new].map(|tree| digest_at(tree, &path)) {
                 [before, Some(after)] if before != Some(after) => written.push((path, after)),
                 [Some(_), None] => {
@@ -449,6 +470,7 @@ impl Staging<'_> {
             review.mass_deletion = review.mass_deletion.max(change.mass_deletion);
             review.private_by_rule.extend(change.private_by_rule);
             review.only_ruled.extend(change.only_ruled);
+            review.closed.extend(change.closed);
             review.warnings.extend(
                 change
                     .warnings

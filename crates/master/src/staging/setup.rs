@@ -10,6 +10,7 @@ use crate::history::{HostMove, MAX_POLICY, ObjectKind, Outcome, TreeState};
 use crate::records::TARGETS;
 use crate::registry::Registry;
 use crate::{Master, PushLock};
+use dsau_policy::secret_commands::SECRET_COMMANDS;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::{Store, key_of};
 
@@ -52,7 +53,11 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     let mut staging = Staging::with(master, &lock, targets);
     staging.register_listed(&[])?;
 
-    let frozen = staging.freeze()?;
+    let mut frozen = staging.freeze()?;
+    // No command runs here, and the hosts must not lose those secrets when damaged targets are replaced.
+    if frozen.objects.contains_key(SECRET_COMMANDS) {
+        frozen.take_command_secrets(&master.push_log()?.newest().unwrap_or_default());
+    }
     if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
         return Err(StagingError::Privacy(refusal));
     }

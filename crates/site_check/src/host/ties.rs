@@ -182,7 +182,11 @@ impl Host<'_> {
             return false;
         }
 
-        let content = |entry: &Entry| fs::read(self.site.tree.dir.join(entry.path.as_path())).ok();
+        let tree = &self.site.tree;
+        let content = |entry: &Entry| match tree.absent_secrets.get(&entry.path) {
+            Some(command) => Some(command.clone().into_bytes()),
+            None => fs::read(tree.dir.join(entry.path.as_path())).ok(),
+        };
         let has_same_metadata = (one.mode, one.size, &one.target) == (other.mode, other.size, &other.target);
         match one.kind {
             Kind::Dir => true,

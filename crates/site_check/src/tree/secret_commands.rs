@@ -45,6 +45,6 @@ impl Tree {
             }
         }
         self.entries.insert(path.clone(), entry(&path, Kind::File, 0o644));
-        self.absent_secrets.insert(path);
+        self.absent_secrets.insert(path, secret.command.clone());
     }
 }

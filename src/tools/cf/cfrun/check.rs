@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use super::secret_commands;
 use crate::tools::cf::{cfrole, site};
 use dsau_base::diag::{Exit, Fail, Out, harmless, stderr_line};
 use dsau_base::text::{counted, did_you_mean};
@@ -58,6 +59,7 @@ pub(super) fn run(dir: &Path, options: &super::Options) -> Result<Exit, Fail> {
     let purpose = if options.site.as_push {
         let canonical = dir.canonicalize().unwrap_or(dir.into());
         check_complete(&canonical).map_err(|refusal| Fail::new(Exit::Failed, &refusal).hint(refusal.remedy()))?;
+        secret_commands::check_recipients(dir)?;
         Purpose::FirstPush
     } else {
         Purpose::Check

@@ -83,7 +83,13 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::Behind { .. }) => {
             "nothing was pushed; pull or merge that commit, or confirm with --allow-stale"
         }
-        PushError::Refused(Doubt::Foreign(_)) => {
+        PushError::Refused(Doubt::OldSecret(_)) => {
+            "nothing was pushed; update your copy of the store, or confirm with --allow-stale"
+        }
+        PushError::Refused(Doubt::Closed(_)) => {
+            "nothing was pushed; if a umask has caused that, 'chmod go+rX' repairs it; otherwise set the mode in 'files:'"
+        }
+        PushError::Refused(Doubt::Foreign(_) | Doubt::OtherMachines(_)) => {
             "nothing was pushed; check the directory and the master, or replace the whole site with --allow-stale"
         }
         PushError::Source(SourceError::Checkout(refusal)) => {
@@ -190,6 +196,15 @@ impl<'a> Terminal<'a> {
         })
     }
 
+    /// For a doubt about which only a person is asked: prints it as a warning and returns true, unless there will be a question.
+    fn warns_of(&mut self, doubt: &Doubt, is_allowed: bool) -> bool {
+        let goes_on = is_allowed || !question::can_ask();
+        if goes_on {
+            self.tell(Notice::Doubt(doubt));
+        }
+        goes_on
+    }
+
     fn print_moves(&self, moves: &[Move<'_>]) {
         let verb = if self.request.pace == Pace::Preview {
             "would roll back"
@@ -242,11 +257,9 @@ impl Operator for Terminal<'_> {
             Doubt::MassDeletion { .. } | Doubt::LostLogin { .. } | Doubt::LostGroup(_) | Doubt::LostRole(_) => {
                 self.options.allow_deletions
             }
-            Doubt::EmptiedRoles(_) if self.options.allow_deletions || !question::can_ask() => {
-                self.tell(Notice::Doubt(doubt));
-                true
-            }
-            Doubt::EmptiedRoles(_) => false,
+            Doubt::EmptiedRoles(_) => self.warns_of(doubt, self.options.allow_deletions),
+            Doubt::OtherMachines(_) | Doubt::OldSecret(_) => self.warns_of(doubt, self.options.allow_stale),
+            Doubt::Closed(_) => self.warns_of(doubt, false),
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Stale { .. } | Doubt::Outdated { .. } => self.options.allow_stale,
             // A script has had the warning.

@@ -23,6 +23,9 @@ use dsau_transfer::fsx::Revision;
 const OLD_HOST: &str =
     "not undone: additions, commands and packages: this version of dsau only runs the previous policy";
 
+/// The files that a hint names.
+const MAX_ADOPTED: usize = 10;
+
 /// How one push moves the called hosts between revisions, and what their reports say about that.
 pub struct Revisions<'a> {
     hosts: &'a [&'a CfrunHost],
@@ -116,6 +119,20 @@ impl<'a> Revisions<'a> {
         }
         if let Some(report) = &result.report {
             self.own_names.insert(number, report.host.clone());
+            // A host that has gone back after a stopped rollout no longer has what the withdrawn revision had left behind.
+            self.remains.retain(|line, hosts| {
+                let is_listed = || {
+                    report
+                        .leftovers
+                        .iter()
+                        .any(|one| dsau_base::log::clean(&one.text) == *line)
+                };
+                if line.starts_with("left behind: ") && hosts.contains(&number) && !is_listed() {
+                    hosts.remove(&number);
+                }
+                !hosts.is_empty()
+            });
+
             let new: Vec<_> = report.leftovers.iter().filter(|leftover| leftover.is_new).collect();
             // A report has room for only some leftovers. `further` is a line that counts the rest.
             let further = if new.is_empty() {
@@ -190,17 +207,22 @@ impl<'a> Revisions<'a> {
         for line in self.remains_lines(self.is_rollback) {
             stderr_line(&format!("cfrun: {line}"));
         }
-        if let Some(file) = self.remains.keys().find_map(|line| adoptable_file(line)) {
+        let files = self.adoptable_files();
+        if !files.is_empty() {
+            let files = Vec::from_iter(files.into_iter().take(MAX_ADOPTED)).join(" ");
             stderr_line(&format!(
-                "  hint: such a file is still in effect; to remove it, adopt it and push again: control: any:: {ADOPT_PATHS} = ( {file} )"
+                "  hint: withdrawn files are still in effect; to remove them, adopt them and push again: control: any:: {ADOPT_PATHS} = ( {files} )"
             ));
         }
     }
 
+    fn adoptable_files(&self) -> BTreeSet<&str> {
+        self.remains.keys().filter_map(|line| adoptable_file(line)).collect()
+    }
+
     /// `; 2 withdrawn files stay in place`, to follow the closing line. It counts those that an adoption would remove.
     pub fn staying_files(&self) -> String {
-        let files = BTreeSet::from_iter(self.remains.keys().filter_map(|line| adoptable_file(line)));
-        match files.len() {
+        match self.adoptable_files().len() {
             0 => String::new(),
             1 => "; 1 withdrawn file stays in place".into(),
             count => format!("; {count} withdrawn files stay in place"),

@@ -712,6 +712,9 @@ fn script_asks_once_and_only_if_sudo_does() {
     assert_eq!(prompts("run free1,free2", &[]), 0);
     assert_eq!(prompts("run n1; x=$(run n2,free1 3>&1); run n1", &[RIGHT]), 1);
     assert_eq!(prompts("run n1 || run n1; run n2", &["wrong", RIGHT]), 2);
+    let timed = "timeout 5 $CEXEC --no-gauge --sudo -w n1 true";
+    assert_eq!(prompts(&format!("run n1; {}", timed.replace('5', "250")), &[RIGHT]), 1);
+    assert_eq!(prompts(&format!("if {timed}; then exit 1; fi"), &[]), 0);
     // With job control, each command is a job of its own, as if it had been typed.
     assert_eq!(prompts("set -m; run n1; run n1", &[RIGHT; 2]), 2);
 

@@ -135,5 +135,7 @@ pub(super) fn returning_secrets([old, new]: [&Side<'_>; 2], hosts: &[KnownHost<'
                 .any(|host| new.site.access(*host).is_entrusted(class, *host))
     };
     let paths = new.secrets.keys().filter(is_returning);
-    paths.cloned().map(Warning::OldSecret).collect()
+    paths
+        .filter_map(|path| Some(Warning::OldSecret(path.strip_suffix(SECRET_SUFFIX.as_bytes())?.into())))
+        .collect()
 }

@@ -28,7 +28,7 @@ impl Allowed {
     pub fn read(site: &Path, caller: &Caller) -> Allowed {
         let state = Paths::from_env().state();
         Allowed {
-            all: Store::peek(&state.join(FILE)).ok().flatten().unwrap_or_default(),
+            all: Store::load(&state.join(FILE)),
             user: caller.name().into(),
             site: key_of(site.as_os_str().as_encoded_bytes()),
             state,

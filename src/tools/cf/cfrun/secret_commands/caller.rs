@@ -21,6 +21,8 @@ use dsau_policy::secret_commands::SecretCommand;
 
 /// The last lines of its messages that are shown for a command that has failed.
 const MAX_LINES: usize = 10;
+/// The start of a control sequence of a terminal. `pass show` lists a folder in colour, and succeeds.
+const COLOUR: &str = "\x1b[";
 /// How long the output of a killed command may stay open.
 const KILL_TIME: Duration = Duration::from_secs(2);
 
@@ -60,6 +62,15 @@ impl Caller {
         &self.name
     }
 
+    /// How the user starts cfrun. Each form has its own list of allowed commands.
+    pub fn cfrun(&self) -> &'static str {
+        if self.behind_sudo.is_some() {
+            "sudo cfrun"
+        } else {
+            "cfrun"
+        }
+    }
+
     /// The standard output of a command, or why there is none. Its messages may quote the secret, so they are not a part of the error,
     /// which goes to the master.
     pub fn output(&self, secret: &SecretCommand) -> Result<Vec<u8>, String> {
@@ -71,6 +82,8 @@ impl Caller {
             format!("its command exited with status {}", child::code(output.status))
         } else if output.stdout.trim().is_empty() {
             "its command printed nothing".into()
+        } else if output.stdout.is_utf8() && output.stdout.contains_str(COLOUR) {
+            "its command printed text for a terminal, such as the listing of a folder".into()
         } else if output.stdout.len() as u64 > MAX_SECRET {
             format!("its command printed more than {} MiB", MAX_SECRET >> 20)
         } else {

@@ -17,10 +17,11 @@ use caller::Caller;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::at::open_plain;
 use dsau_base::text::{counted, error_text, read_to_limit};
-use dsau_master::push::CommandOutputs;
-use dsau_master::secrets;
+use dsau_master::secrets::{self, CommandOutputs};
 use dsau_policy::data::MAX_VALUE_FILE;
 use dsau_policy::secret_commands::{SECRET_COMMANDS, SecretCommand};
+
+const RECIPIENTS: &str = "recipients";
 
 fn read(dir: &Path) -> Result<Vec<SecretCommand>, Fail> {
     let path = dir.join(SECRET_COMMANDS);
@@ -46,6 +47,17 @@ fn print(commands: &[&SecretCommand]) {
         let line = format!("  {}: {}", secret.path, secret.command);
         stderr_line(&String::from_iter(line.chars().map(visible)));
     }
+}
+
+/// Fails if a push could not encrypt the output of the commands of the site in `dir`.
+pub fn check_recipients(dir: &Path) -> Result<(), Fail> {
+    let recipients = dir.join(RECIPIENTS);
+    if dir.join(SECRET_COMMANDS).exists() && recipients.exists() {
+        secrets::encrypt(&recipients, b"").map_err(|error| {
+            Fail::new(Exit::Failed, format!("cannot encrypt to {}", recipients.display())).because(error)
+        })?;
+    }
+    Ok(())
 }
 
 /// `--allow-commands`.
@@ -84,11 +96,12 @@ pub fn run_all(site: &Path, files: &Path) -> Result<CommandOutputs, Fail> {
         }
     }
 
-    let recipients = files.join("recipients");
+    let recipients = files.join(RECIPIENTS);
     let output = |secret: &SecretCommand| {
         if !allowed.has(secret) {
             return Err(format!(
-                "its command is not allowed yet; read it, and run 'cfrun --allow-commands {}'",
+                "its command is not allowed yet; read it, and run '{} --allow-commands {}'",
+                caller.cfrun(),
                 site.display()
             ));
         }
