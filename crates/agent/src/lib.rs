@@ -57,7 +57,6 @@ pub use action::{Action, Promises, Work};
 pub use actions::{ACTIONS, editfiles};
 pub use options::RunOptions;
 pub use phases::{Ending, Setup, exit_status};
-pub use records::leftovers::adoptable_file;
 pub use records::listed::{dismiss_leftovers, read_leftovers};
 pub use records::triggers::dismiss_commands;
 pub use releases::activity::Activity;

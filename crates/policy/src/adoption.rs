@@ -10,6 +10,18 @@ use dsau_base::text::wildcard::matches;
 /// The list of the site. A role has the key `adopt` in its description.
 pub const ADOPT_PATHS: &str = "AdoptPaths";
 
+// The two reasons for which a withdrawn file stays unless it is adopted.
+pub const EXISTED_BEFORE: &str = "it existed before it was first copied";
+pub const CHANGED_ON_HOST: &str = "it was changed on this host";
+
+/// The file in a line of `cfagent --leftovers`, if adopting it would have it removed. Agents of all versions word such a line alike.
+pub fn adoptable_file(line: &str) -> Option<&str> {
+    let detail = line.strip_prefix("left behind: ")?;
+    [EXISTED_BEFORE, CHANGED_ON_HOST]
+        .iter()
+        .find_map(|why| detail.strip_suffix(why)?.strip_suffix(": "))
+}
+
 /// Paths with wildcards, each of which also stands for all that is below it.
 #[derive(Debug, Default)]
 pub struct AdoptedPaths {

@@ -352,14 +352,17 @@ impl Tree {
         }
     }
 
+    fn secrets_not_enabled(&self, path: &BStr) -> PolicyError {
+        let hint = "'csync_wizard --enable secrets' on the master creates it".to_string();
+        self.error(path, "there is no file 'recipients', so secrets are not enabled".into())
+            .with_hint(Some(hint))
+    }
+
     /// Checks a secret. Without the key, only its form can be checked.
     fn check_encrypted(&mut self, path: &BStr) -> Result<(), PolicyError> {
         self.needs_staging.get_or_insert((self.name(path), "secrets"));
         if !self.has_secrets {
-            let hint = "'csync_wizard --enable secrets' on the master creates it".to_string();
-            return Err(self
-                .error(path, "there is no file 'recipients', so secrets are not enabled".into())
-                .with_hint(Some(hint)));
+            return Err(self.secrets_not_enabled(path));
         }
 
         if self.absent_secrets.contains_key(path) {

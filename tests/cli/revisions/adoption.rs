@@ -1,6 +1,6 @@
 //! Adopted paths, with real agents, and the guard for the master's login.
 
-use dsau::master::fleet::{Archive, RunReport};
+use dsau::master::fleet::{Archive, Leftover, RunReport};
 use predicates::prelude::PredicateBooleanExt;
 
 use super::checkouts::sh;
@@ -204,4 +204,34 @@ fn values_cannot_take_the_login_of_the_master() {
             .code(1)
             .stderr(contains(format!("removes {lost} from 127.0.0.2")));
     }
+}
+
+#[test]
+fn adoption_does_not_get_past_the_guard() {
+    let site = Site::staged(1);
+    let adopt = |paths: &str| site.write("inputs/cfagent.conf", &format!("control: AdoptPaths = ( {paths} )"));
+    let keys = "master_files/all/root/.ssh/authorized_keys";
+    let is_refused = || {
+        site.cfrun(&[])
+            .code(1)
+            .stderr(contains("removes /root/.ssh/authorized_keys from"))
+    };
+    adopt("/etc/keys");
+    site.write(keys, "key");
+    site.cfrun(&[]).success();
+    fs::remove_file(site.path(keys)).unwrap();
+    is_refused();
+    site.cfrun(&["--allow-deletions"]).success();
+
+    let left = Leftover {
+        text: "left behind: /root/.ssh/authorized_keys: it existed before it was first copied".into(),
+        ..Leftover::default()
+    };
+    let mut report = RunReport::default();
+    report.set_leftovers([left]);
+    Archive::of_master(&site.master())
+        .file_pushed("127.0.0.2", report)
+        .unwrap();
+    adopt("/etc/keys /root/.ssh");
+    is_refused();
 }

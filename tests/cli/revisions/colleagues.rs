@@ -143,7 +143,18 @@ fn only_chmod_decides_a_mode() {
     ] {
         assert_eq!(private_after(script), private, "{script}");
     }
-    sh(&clone, "chmod 600 master_files/all/motd");
+    // A copy of a private file looks like any other under such a umask, so a person is asked.
+    sh(
+        &clone,
+        "umask 077; cd master_files/all; echo 2 >twin; git add -A; git commit -qm Twin",
+    );
+    assert!(push_typed(&site, &clone, "no").contains("master_files/all/twin seems private only by your umask"));
+    assert!(site.get(0, "master_files/all/twin").is_err());
+    assert_eq!(private_after("chmod go-rwx twin"), format!("{private} twin=600"));
+    sh(
+        &clone,
+        "git rm -q master_files/all/twin; chmod 600 master_files/all/motd",
+    );
     assert!(push_typed(&site, &clone, "no").contains("master_files/all/motd is private only in this checkout"));
     assert_eq!(
         private_after("chmod 600 motd; chmod 700 dir"),

@@ -98,6 +98,7 @@ fn secret_is_delivered_rotated_and_rolled_back() {
     staging::enable(&site.master()).unwrap();
     assert_eq!((vault.served(), vault.runs()), ("text-two".into(), runs));
 
+    assert!(site.history(&[SECRET]).contains(&format!("M {SECRET}.age")));
     assert!(!site.path("master_files/first").exists());
     assert_eq!(sh(vault.home(), "grep -rl 'text-\\(one\\|two\\)' ."), "./store\n");
 }
@@ -124,6 +125,8 @@ fn outdated_store_does_not_undo_a_rotation_unasked() {
     gate().success();
     site.write("recipients", "age1xyz");
     gate().code(1).stderr(contains("cannot encrypt"));
+    fs::remove_file(site.path("recipients")).unwrap();
+    gate().code(1).stderr(contains("secrets are not enabled"));
 }
 
 #[test]

@@ -14,18 +14,6 @@ use dsau_transfer::state::{Store, key_of};
 
 const MAX_NOT_UNDONE: usize = 100;
 
-// The two reasons for which a withdrawn file stays unless it is adopted.
-pub(crate) const EXISTED_BEFORE: &str = "it existed before it was first copied";
-pub(crate) const CHANGED_ON_HOST: &str = "it was changed on this host";
-
-/// The file in a line of the list, if adopting it would have it removed. Agents of all versions word such a line alike.
-pub fn adoptable_file(line: &str) -> Option<&str> {
-    let detail = line.strip_prefix("left behind: ")?;
-    [EXISTED_BEFORE, CHANGED_ON_HOST]
-        .iter()
-        .find_map(|why| detail.strip_suffix(why)?.strip_suffix(": "))
-}
-
 /// What a leftover is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -23,7 +23,7 @@ mod lineage;
 mod umask;
 mod work_tree;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -39,7 +39,7 @@ pub use git::GitError;
 pub(crate) use git::Repository;
 use git::is_repository;
 pub(crate) use lineage::Lineage;
-pub(crate) use umask::READ_BY_OTHERS;
+pub(crate) use umask::{READ_BY_OTHERS, Writer};
 use work_tree::WorkTree;
 
 /// The most characters that are kept of an author, or of the hash and subject of a commit.
@@ -70,7 +70,7 @@ impl Tracking {
         Ok(Tracking {
             file_mode: checkout.file_mode(),
             ignored: checkout.ignored,
-            other_umask: checkout.other_umask,
+            other_umask: checkout.other_umask.into_keys().collect(),
         })
     }
 }
@@ -102,7 +102,7 @@ pub(crate) struct Checkout {
     /// The files that differ from the commit.
     pub edits: BTreeSet<BString>,
     /// See [`Tracking::other_umask`].
-    pub other_umask: BTreeSet<BString>,
+    pub other_umask: BTreeMap<BString, Writer>,
     /// Git does not store these, and does not report them.
     pub empty_directories: Vec<BString>,
 }
@@ -159,9 +159,17 @@ impl Checkout {
         self.repository.as_ref()?.file_mode().ok()
     }
 
-    /// Gives the objects of this checkout's tree the modes that they would have in a fresh clone, unless somebody has chosen others.
-    pub fn remove_other_umasks(&self, tree: &mut TreeState) {
-        for path in &self.other_umask {
+    /// The objects of one writer whose modes come from another umask.
+    pub fn with_other_umask(&self, writer: Writer) -> impl Iterator<Item = &BString> {
+        self.other_umask
+            .iter()
+            .filter(move |(_, of)| **of == writer)
+            .map(|(path, _)| path)
+    }
+
+    /// Gives these objects the modes that they would have in a fresh clone.
+    pub fn remove_other_umask(&self, tree: &mut TreeState, writer: Writer) {
+        for path in self.with_other_umask(writer) {
             if let Some(object) = tree.objects.get_mut(&key_of(path)) {
                 object.mode |= if object.mode & 0o100 == 0 { 0o044 } else { 0o055 };
             }
@@ -247,8 +255,12 @@ impl Checkout {
             path: joined(dir, &gap.path),
             ..gap
         }));
-        self.other_umask
-            .extend(work_tree.other_umask.iter().map(|path| joined(dir, path)));
+        self.other_umask.extend(
+            work_tree
+                .other_umask
+                .iter()
+                .map(|(path, writer)| (joined(dir, path), *writer)),
+        );
         self.unread = self.unread.take().or(work_tree.unread);
         self.edits.extend(work_tree.edits.iter().map(|path| joined(dir, path)));
     }

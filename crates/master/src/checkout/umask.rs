@@ -4,7 +4,7 @@
 //! umask only if there is proof of that: no chmod shows in its times, and git has created a file of its own with the same permissions
 //! at that moment. Without proof, the mode counts as chosen, so a private file stays private.
 
-use std::cell::OnceCell;
+use std::cell::{LazyCell, OnceCell};
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -24,6 +24,14 @@ const SAME_COMMAND: Duration = Duration::from_secs(10);
 const ONE_WRITE: Duration = Duration::from_secs(1);
 /// The files that git creates anew whenever it changes the work tree or fetches.
 const REWRITTEN: [&str; 3] = ["index", "HEAD", "ORIG_HEAD"];
+
+/// Who has last written an object whose mode seems to come from a umask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writer {
+    Git,
+    /// The object may also be the copy of a private one, which looks the same.
+    Person,
+}
 
 fn readers(meta: &Metadata) -> u32 {
     meta.mode() & READ_BY_OTHERS
@@ -79,56 +87,67 @@ impl Traces {
         })
     }
 
-    /// Whether a file or directory has the permissions of the umask with which it was created. `object` is its blob.
-    fn explain(&self, meta: &Metadata, object: Option<&[u8]>) -> bool {
-        if (meta.ctime(), meta.ctime_nsec()) != (meta.mtime(), meta.mtime_nsec()) {
-            return false;
-        }
-
-        // A file that somebody has written may be added long afterwards, with the same umask.
+    /// Whether the file of git that was created nearest to the birth of an object has its permissions. Of two files at the same
+    /// distance, the one that disagrees counts.
+    fn agree_with(&self, meta: &Metadata, only_earlier: bool) -> bool {
         let born = birth(meta);
-        let is_written_once = meta.modified().is_ok_and(|at| distance(at, born) < ONE_WRITE);
-        let stored = object.and_then(|object| {
-            let (dir, name) = object.split_at_checked(2)?;
-            self.objects
-                .join(dir.to_path_lossy())
-                .join(name.to_path_lossy())
-                .metadata()
-                .ok()
-        });
-        if is_written_once && let Some(stored) = stored.filter(|stored| birth(stored) >= born) {
-            return readers(&stored) == readers(meta);
-        }
-
-        // Any other file has kept the mode of its birth. Of two files at the same distance, the one that disagrees counts.
         let nearest = self
             .births()
             .iter()
+            .filter(|(at, _)| *at <= born || !only_earlier)
             .map(|(at, others)| (distance(*at, born), *others == readers(meta)))
             .min();
         nearest.is_some_and(|(distance, agrees)| agrees && distance < SAME_COMMAND)
     }
+
+    /// Who has written a file whose permissions are those of a umask. `object` is its blob.
+    fn writer(&self, meta: &Metadata, object: &[u8]) -> Option<Writer> {
+        let born = birth(meta);
+        let (dir, name) = object.split_at_checked(2)?;
+        let stored = self
+            .objects
+            .join(dir.to_path_lossy())
+            .join(name.to_path_lossy())
+            .metadata();
+        let is_written_once = meta.modified().is_ok_and(|at| distance(at, born) < ONE_WRITE);
+        match stored {
+            // A new file may be added long afterwards, with the same umask.
+            Ok(stored) if birth(&stored) >= born && is_written_once => {
+                (readers(&stored) == readers(meta)).then_some(Writer::Person)
+            }
+            // An edit keeps the mode that a pull has given.
+            _ if !is_written_once => self.agree_with(meta, true).then_some(Writer::Person),
+            _ => self.agree_with(meta, false).then_some(Writer::Git),
+        }
+    }
 }
 
 /// The tracked files and their directories whose permissions come from an unusual umask, by their paths below the top of the repository.
-pub(super) fn with_other_umask(repository: &Repository, index: &[IndexEntry<'_>]) -> Vec<BString> {
-    let mut objects = BTreeMap::new();
-    for entry in index.iter().filter(|entry| entry.mode != Mode::Submodule) {
-        objects.extend(entry.path.find_iter("/").map(|end| (&entry.path[..end], None)));
-        objects.insert(entry.path, Some(entry.object));
+pub(super) fn with_other_umask(repository: &Repository, index: &[IndexEntry<'_>]) -> BTreeMap<BString, Writer> {
+    let usual = repository.file_mode().ok().map(|mode| mode & READ_BY_OTHERS);
+    let unusual = |path: &[u8]| {
+        let meta = repository.top().join(path.to_path_lossy()).symlink_metadata().ok()?;
+        let shows_chmod = (meta.ctime(), meta.ctime_nsec()) != (meta.mtime(), meta.mtime_nsec());
+        (readers(&meta) != READ_BY_OTHERS && Some(readers(&meta)) != usual && !shows_chmod).then_some(meta)
+    };
+
+    let traces = LazyCell::new(|| Traces::of(repository));
+    let mut found = BTreeMap::new();
+    // For each directory: whether git has written a file below it that is not known to have a chosen mode.
+    let mut directories = BTreeMap::<&[u8], bool>::new();
+    for entry in index.iter().filter(|entry| matches!(entry.mode, Mode::File { .. })) {
+        let writer = unusual(entry.path).and_then(|meta| traces.as_ref()?.writer(&meta, entry.object));
+        found.extend(writer.map(|writer| (entry.path.into(), writer)));
+        for end in entry.path.find_iter("/") {
+            *directories.entry(&entry.path[..end]).or_default() |= writer == Some(Writer::Git);
+        }
     }
 
-    let usual = repository.file_mode().ok().map(|mode| mode & READ_BY_OTHERS);
-    let traces = OnceCell::new();
-    let mut found = Vec::new();
-    for (path, object) in objects {
-        if let Ok(meta) = repository.top().join(path.to_path_lossy()).symlink_metadata()
-            && readers(&meta) != READ_BY_OTHERS
-            && Some(readers(&meta)) != usual
-            && let Some(traces) = traces.get_or_init(|| Traces::of(repository))
-            && traces.explain(&meta, object)
+    for (path, has_file_of_git) in directories {
+        if let Some(meta) = unusual(path)
+            && traces.as_ref().is_some_and(|traces| traces.agree_with(&meta, false))
         {
-            found.push(path.into());
+            found.insert(path.into(), if has_file_of_git { Writer::Git } else { Writer::Person });
         }
     }
     found

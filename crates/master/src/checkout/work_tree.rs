@@ -11,7 +11,7 @@ use super::filters;
 use super::gap::{Gap, GapKind};
 use super::git::{GitError, Repository, is_repository, records};
 use super::index::{IndexEntry, Mode};
-use super::umask::with_other_umask;
+use super::umask::{Writer, with_other_umask};
 
 /// The warnings with which git says that it could not read a directory or a file of patterns. Git then continues, and exits with 0.
 const UNREAD: [&str; 2] = ["could not open directory", "unable to access"];
@@ -24,7 +24,7 @@ pub(super) struct WorkTree {
     pub edits: Vec<BString>,
     pub ignored: Vec<BString>,
     /// See [`with_other_umask`].
-    pub other_umask: Vec<BString>,
+    pub other_umask: Vec<(BString, Writer)>,
     /// Set if git could not read everything.
     pub unread: Option<GitError>,
     pub gaps: Vec<Gap>,
@@ -103,8 +103,8 @@ impl WorkTree {
             edits: changes.iter().map(|line| below_dir(status_path(line))).collect(),
             ignored: ignored.map(below_dir).filter(|path| !path.is_empty()).collect(),
             other_umask: with_other_umask(repository, &index)
-                .iter()
-                .map(|path| below_dir(path))
+                .into_iter()
+                .map(|(path, writer)| (below_dir(&path), writer))
                 .collect(),
             unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
             gaps,

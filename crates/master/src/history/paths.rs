@@ -14,7 +14,7 @@ use bstr::BString;
 use super::influences::{Influences, influences};
 use super::log::{HostMove, Push, PushLog};
 use super::outcome::Outcome;
-use super::tree::{TreeChange, TreeState, path_of, place_of};
+use super::tree::{SECRET_SUFFIX, TreeChange, TreeState, path_of, place_of};
 use dsau_policy::download::served_path;
 use dsau_transfer::state::key_of;
 
@@ -35,7 +35,7 @@ fn is_at_or_below(path: &[u8], top: &[u8]) -> bool {
 /// Whether a change of `path` in the tree concerns `wanted`. That may be a path of the tree, or a path on the hosts with or without its
 /// leading slash.
 fn is_meant(path: &[u8], wanted: &[u8]) -> bool {
-    if is_at_or_below(path, wanted) {
+    if is_at_or_below(path, wanted) || path.strip_suffix(SECRET_SUFFIX.as_bytes()) == Some(wanted) {
         return true;
     }
     let Some(on_hosts) = place_of(path) else {

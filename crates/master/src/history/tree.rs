@@ -11,7 +11,8 @@ use dsau_base::sys::clock;
 use dsau_policy::data::{Layer, ValueFile, ValueNames};
 use dsau_policy::download::{installed_name, served_path};
 pub(crate) use dsau_policy::footprint::SECRET_SUFFIX;
-use dsau_policy::role_paths::{RolePath, rules_of_role};
+use dsau_policy::role_description::RoleDescription;
+use dsau_policy::role_paths::{RolePath, description_of_role, rules_of_role};
 use dsau_transfer::fsx::{EntryRef, PERSON, Stamp};
 use dsau_transfer::state::key_of;
 
@@ -209,6 +210,14 @@ impl TreeState {
     /// `None` unless the path is in a role.
     pub(crate) fn role_path<'p>(&self, path: &'p [u8]) -> Option<RolePath<'p>> {
         RolePath::of(path).filter(|path| self.get(rules_of_role(path.role).as_bytes()).is_some())
+    }
+
+    /// The paths that a role adopts.
+    pub(crate) fn adopted_by(&self, role: &str, contents: &Contents) -> Vec<String> {
+        let file = self.objects.get(&description_of_role(role));
+        let text = file.and_then(|file| contents.text(&file.digest, MAX_POLICY));
+        let description = text.and_then(|text| RoleDescription::parse("", &text).ok());
+        description.unwrap_or_default().adopt
     }
 
     /// Whether a path is below `master_files`, or among the golden files of a role.

@@ -6,7 +6,7 @@ use bstr::BString;
 
 use super::{Doubt, Notice, Operator, Origin, Pace, PushError, Request, Source};
 use crate::checkout::{Ancestry, base_of, hash_of, recorded_ancestry};
-use crate::history::{Push, TreeState, path_of};
+use crate::history::{Push, SECRET_SUFFIX, TreeState, path_of, place_of};
 use crate::staging::Staging;
 
 /// Compares the tree of a push with the revisions that hosts have got from checkouts.
@@ -186,7 +186,26 @@ impl<'a> Deployed<'a> {
         {
             self.request.settle(doubt, operator)?;
         }
+        if let Some(doubt) = self.doubt_modes(source) {
+            self.request.settle(doubt, operator)?;
+        }
         Ok(comparison)
+    }
+
+    /// The doubt about new objects whose modes are taken for those of a umask. The review compares the others with their earlier modes.
+    fn doubt_modes(&self, source: &Source) -> Option<Doubt> {
+        let mut paths = source.guessed_modes();
+        paths.retain(|path| place_of(path).is_some() && !path.ends_with(SECRET_SUFFIX.as_bytes()));
+        if paths.is_empty() {
+            return None;
+        }
+
+        let log = self.staging.master().push_log().ok()?;
+        for revision in self.staging.targets().in_use() {
+            let tree = log.tree_or_empty(revision);
+            paths.retain(|path| tree.get(path).is_none());
+        }
+        (!paths.is_empty()).then_some(Doubt::Opened(paths))
     }
 
     /// The doubt about replacing a revision by a checkout. The revision may also come from a working tree under git.

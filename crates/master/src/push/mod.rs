@@ -155,6 +155,9 @@ pub enum Doubt {
     /// Only a person is asked; a script gets a warning.
     #[error("{} is private only in this checkout, and will become private on the hosts{}", .0[0], others(.0.len()))]
     Closed(Vec<BString>),
+    /// Only a person is asked; a script gets a warning.
+    #[error("{} seems private only by your umask, and will be readable by every user{}", .0[0], others(.0.len()))]
+    Opened(Vec<BString>),
     #[error("{} was private and will become readable by every user{}", .0[0], others(.0.len()))]
     Readable(Vec<BString>),
     #[error("this push switches StrictSite off")]

@@ -18,7 +18,6 @@ use dsau_base::template::{MAX_BYTES, uses_newer_helper};
 use dsau_base::text::normalized_host_name;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::facts::{CODENAME, DATABASES_CLASS, RELEASES_CLASS, ROLES_CLASS, WHEN_CLASS};
-use dsau_policy::role_description::RoleDescription;
 use dsau_policy::role_paths::{RolePart, RolePath, description_of_role};
 use dsau_policy::{HostClasses, KnownHost, Membership, Outline, Section, WHEN};
 
@@ -250,12 +249,7 @@ impl<'a> Uses<'a> {
                 .and_then(|file| contents.text(&file.digest, MAX_BYTES));
             text.is_some_and(|text| uses_newer_helper(&text) || text.contains_str(CODENAME))
         };
-        let adopts = |role: &&String| {
-            let file = frozen.objects.get(&description_of_role(role));
-            let text = file.and_then(|file| contents.text(&file.digest, MAX_BYTES));
-            let description = text.and_then(|text| RoleDescription::parse("", &text).ok());
-            outline.uses_role(role) && description.is_some_and(|description| !description.adopt.is_empty())
-        };
+        let adopts = |role: &&String| outline.uses_role(role) && !frozen.adopted_by(role, &contents).is_empty();
         let downloads = downloads::of_tree(staging.master(), frozen, outline);
 
         Uses {

@@ -10,7 +10,7 @@ use bstr::{BString, ByteSlice};
 use super::source_error::{SourceError, site_directory};
 use super::upload::{Offer, Refusal, Uploader};
 use crate::Master;
-use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError, Lineage};
+use crate::checkout::{Ancestry, Checkout, CheckoutError, Commit, Gap, GitError, Lineage, Writer};
 use crate::groups::Groups;
 use crate::history::{MAX_PATHS, Push, PushLog, Snapshot, TreeState};
 use crate::secrets::CommandOutputs;
@@ -74,7 +74,7 @@ impl Source {
             Ok(checkout) => {
                 let is_unchanged = || Checkout::complete(&dir).is_ok_and(|after| after == checkout);
                 let mut copy = snapshot(master, &dir, &checkout.ignored, is_unchanged)?;
-                checkout.remove_other_umasks(&mut copy.tree);
+                checkout.remove_other_umask(&mut copy.tree, Writer::Git);
                 source.snapshot = Some(copy);
                 source.git_mode = checkout.file_mode();
                 source.checkout = Ok(checkout).into();
@@ -257,6 +257,14 @@ impl Source {
             .collect()
     }
 
+    /// The objects of a checkout that get the usual modes, although a person may have meant them to be private.
+    pub(super) fn guessed_modes(&self) -> Vec<BString> {
+        match (&self.origin, self.git()) {
+            (Origin::Checkout(_), Ok(checkout)) => checkout.with_other_umask(Writer::Person).cloned().collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// What the working tree lacks of its commit.
     pub(super) fn gaps(&self) -> &[Gap] {
         self.git().as_ref().map_or(&[], |checkout| &checkout.gaps)
@@ -304,6 +312,9 @@ impl Source {
 
         snapshot.store(&log.contents)?;
         let mut tree = snapshot.tree.clone();
+        if let (Origin::Checkout(_), Some(Ok(checkout))) = (&self.origin, self.checkout.get()) {
+            checkout.remove_other_umask(&mut tree, Writer::Person);
+        }
         let copy = match self.origin {
             Origin::WorkingTree => CopyOf::WorkingTree,
             Origin::Revision(_) => CopyOf::Revision,

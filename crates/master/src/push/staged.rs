@@ -1,10 +1,12 @@
 //! A push with staging: the tree of its source becomes the revision of its hosts.
 
+use std::cell::LazyCell;
 use std::path::Path;
 
 use super::deployed::Deployed;
 use super::site::Checked;
 use super::{Doubt, Kind, Notice, Operator, Origin, Pace, Prepared, PushError, Request, Source, SourceError};
+use crate::fleet::NewestReports;
 use crate::history::{HostMove, MEMBERS, Push, Rebuild, TreeState};
 use crate::rollout::Migrations;
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
@@ -268,7 +270,12 @@ impl Prepared<'_> {
         request: &Request<'_>,
         operator: &mut dyn Operator,
     ) -> Result<(), PushError> {
-        let mut review = staging.review(frozen, request.hosts)?;
+        let reports = LazyCell::new(|| NewestReports::read(self.master).unwrap_or_default());
+        let leftovers = |host: &str| {
+            let report = reports.of(host).unwrap_or_default();
+            report.leftovers.into_iter().map(|leftover| leftover.text).collect()
+        };
+        let mut review = staging.review(frozen, request.hosts, &leftovers)?;
         if !review.refusals.is_empty() {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }

@@ -12,7 +12,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use super::source_error::{SourceError, site_directory};
-use crate::checkout::{Checkout, CheckoutError, Commit, Lineage};
+use crate::checkout::{Checkout, CheckoutError, Commit, Lineage, Writer};
 use crate::history::{ObjectKind, TreeState, path_of};
 use crate::secrets::CommandOutputs;
 use dsau_base::hosts::kernel_host_name;
@@ -35,6 +35,8 @@ pub struct Offer {
     ignored: Vec<String>,
     edits: Vec<String>,
     empty_directories: Vec<String>,
+    /// See [`super::Source::guessed_modes`]. The tree has their modes unchanged, because an old master would not ask.
+    guessed_modes: Vec<String>,
     /// See [`crate::checkout::Tracking::file_mode`].
     pub(super) file_mode: Option<u32>,
     /// `None` without git.
@@ -98,7 +100,7 @@ impl Offer {
         };
 
         let mut tree = TreeState::read_except(&dir, &checkout.ignored).map_err(unreadable)?;
-        checkout.remove_other_umasks(&mut tree);
+        checkout.remove_other_umask(&mut tree, Writer::Git);
         if !Checkout::complete(&dir).is_ok_and(|after| after == checkout) {
             return Err(unreadable(io::Error::other("it changed while being read")));
         }
@@ -109,6 +111,7 @@ impl Offer {
             ignored: keys(&checkout.ignored),
             edits: keys(&checkout.edits),
             empty_directories: keys(&checkout.empty_directories),
+            guessed_modes: keys(checkout.with_other_umask(Writer::Person)),
             title: checkout.commit.title,
             author: checkout.commit.author,
             ..offer
@@ -153,6 +156,10 @@ impl Offer {
             ignored: paths(&self.ignored).into_iter().collect(),
             edits: paths(&self.edits).into_iter().collect(),
             empty_directories: paths(&self.empty_directories),
+            other_umask: paths(&self.guessed_modes)
+                .into_iter()
+                .map(|path| (path, Writer::Person))
+                .collect(),
             ..Checkout::of_commit(Commit {
                 title: self.title.clone(),
                 author: self.author.clone(),

@@ -33,7 +33,7 @@ use dsau_policy::data::{Layer, TEMPLATE_SUFFIX};
 use dsau_policy::download::DOWNLOAD_SUFFIX;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{KnownHost, Membership};
-use logins::{LoginChange, Logins};
+use logins::{Leftovers, LoginChange, Logins};
 pub use modes::PrivateFiles;
 pub use refusal::AudienceRefusal;
 
@@ -144,7 +144,7 @@ pub struct Review {
     pub mass_deletion: Option<(usize, usize)>,
     /// The tree is not strict, and replaces a revision that is.
     pub ends_strict: bool,
-    /// On a strict site: the first host that loses the keys or the sudoers file of its recorded login, and that file.
+    /// On a site that is strict or adopts paths: the first host that loses the keys or the sudoers file of its recorded login, and that file.
     pub lost_login: Option<(String, BString)>,
     /// On a strict site: a group that is no longer defined, while its directory still has files.
     pub lost_group: Option<String>,
@@ -389,7 +389,7 @@ impl Staging<'_> {
 
     /// Compares a frozen tree with each revision that one of `hosts` has, or with the default revision if there are none. Doubts
     /// about privacy do not depend on `hosts`.
-    pub fn review(&self, frozen: &TreeState, hosts: &[&str]) -> Result<Review, StagingError> {
+    pub fn review(&self, frozen: &TreeState, hosts: &[&str], leftovers: Leftovers<'_>) -> Result<Review, StagingError> {
         let targets = &self.targets;
         let mut revisions: BTreeSet<u64> = hosts.iter().map(|host| targets.revision_of(host).number).collect();
         if hosts.is_empty() {
@@ -410,11 +410,7 @@ impl Staging<'_> {
         let rules = outline.site_rules();
 
         // The login of each host, for the check that it keeps the files which that login needs.
-        let list = if rules.confirms_losses {
-            CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")).unwrap_or_default()
-        } else {
-            CfrunHosts::default()
-        };
+        let list = CfrunHosts::read(&self.master.tree().join("inputs/cfrun.hosts")).unwrap_or_default();
         let users = HashMap::<_, _>::from_iter(
             list.hosts
                 .iter()
@@ -444,14 +440,16 @@ impl Staging<'_> {
                 .collect();
             change.warnings.extend(losses::lost_secrets(sides, &moving));
             change.warnings.extend(losses::returning_secrets(sides, &moving));
-            if rules.confirms_losses {
+            if rules.confirms_losses || outline.has_adoption() || old_outline.has_adoption() {
                 let logins = LoginChange::new(Logins::new(self.master, &old, &old_outline, &listed), &new_logins);
                 let lost = |host: &KnownHost<'_>| {
                     let user = users.get(host.name)?.unwrap_or("root");
-                    let file = logins.lost_file(*host, user)?;
+                    let file = logins.lost_file(*host, user, leftovers)?;
                     Some((host.name.into(), file))
                 };
                 review.lost_login = review.lost_login.or_else(|| moving.iter().find_map(lost));
+            }
+            if rules.confirms_losses {
                 review.lost_role = review.lost_role.or_else(|| losses::lost_role(sides));
                 review.lost_group = review.lost_group.or_else(|| losses::lost_group(sides, &moving));
                 for (role, hosts) in losses::leaving_roles(sides, &moving) {

@@ -58,7 +58,12 @@ pub fn enable(master: &Master) -> Result<u64, StagingError> {
     if frozen.objects.contains_key(SECRET_COMMANDS) {
         frozen.take_command_secrets(&master.push_log()?.newest().unwrap_or_default());
     }
-    if let Some(refusal) = staging.review(&frozen, &[])?.refusals.into_iter().next() {
+    if let Some(refusal) = staging
+        .review(&frozen, &[], &|_| Vec::new())?
+        .refusals
+        .into_iter()
+        .next()
+    {
         return Err(StagingError::Privacy(refusal));
     }
 

@@ -1,6 +1,6 @@
 //! The assignments of `AdoptPaths` in an outline.
 
-use bstr::ByteSlice;
+use bstr::{BString, ByteSlice};
 
 use super::imports::Guard;
 use super::{HostClasses, Membership, Outline};
@@ -17,6 +17,15 @@ impl Outline {
 
     pub fn has_adoption(&self) -> bool {
         self.adoptions().next().is_some()
+    }
+
+    /// The words of all assignments, for any host.
+    pub fn adopted_words(&self) -> impl Iterator<Item = &BString> {
+        let values = self.adoptions().flat_map(|(assignment, _)| &assignment.values);
+        values.filter_map(|value| match value {
+            Value::Word(word, _) | Value::Text(word, _) => Some(word),
+            _ => None,
+        })
     }
 
     /// Whether the site may adopt paths on this host.

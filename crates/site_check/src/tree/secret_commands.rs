@@ -18,6 +18,11 @@ impl Tree {
             return self.errors.push(self.error(name, "this must be a plain file".into()));
         }
 
+        self.needs_staging.get_or_insert((SECRET_COMMANDS.into(), "secrets"));
+        if !self.has_secrets {
+            return self.errors.push(self.secrets_not_enabled(name));
+        }
+
         let text = self.content(name, MAX_VALUE_FILE as u64);
         match text.and_then(|text| SecretCommand::parse_all(&text)) {
             Ok(commands) => commands.iter().for_each(|secret| self.add_absent(secret, &model)),

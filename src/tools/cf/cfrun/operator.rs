@@ -86,6 +86,9 @@ pub fn failed(error: PushError) -> Fail {
         PushError::Refused(Doubt::OldSecret(_)) => {
             "nothing was pushed; update your copy of the store, or confirm with --allow-stale"
         }
+        PushError::Refused(Doubt::Opened(_)) => {
+            "nothing was pushed; 'chmod go-rwx' marks it as private, and a mode in 'files:' does so for every clone"
+        }
         PushError::Refused(Doubt::Closed(_)) => {
             "nothing was pushed; if a umask has caused that, 'chmod go+rX' repairs it; otherwise set the mode in 'files:'"
         }
@@ -260,6 +263,7 @@ impl Operator for Terminal<'_> {
             Doubt::EmptiedRoles(_) => self.warns_of(doubt, self.options.allow_deletions),
             Doubt::OtherMachines(_) | Doubt::OldSecret(_) => self.warns_of(doubt, self.options.allow_stale),
             Doubt::Closed(_) => self.warns_of(doubt, false),
+            Doubt::Opened(_) => self.warns_of(doubt, self.options.allow_readable),
             Doubt::Stopped(_) => self.options.allow_stopped,
             Doubt::Stale { .. } | Doubt::Outdated { .. } => self.options.allow_stale,
             // A script has had the warning.

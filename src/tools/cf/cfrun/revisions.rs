@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::calls::CallResult;
 use super::outcome::names;
-use dsau_agent::adoptable_file;
 use dsau_agent::event::program_of;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
@@ -16,7 +15,7 @@ use dsau_master::Master;
 use dsau_master::fleet::{Archive, NewestReports};
 use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
-use dsau_policy::adoption::ADOPT_PATHS;
+use dsau_policy::adoption::{ADOPT_PATHS, adoptable_file};
 use dsau_transfer::fsx::Revision;
 
 /// The line for hosts whose dsau is too old to revert a revision exactly.
@@ -210,8 +209,9 @@ impl<'a> Revisions<'a> {
         let files = self.adoptable_files();
         if !files.is_empty() {
             let files = Vec::from_iter(files.into_iter().take(MAX_ADOPTED)).join(" ");
+            stderr_line("  hint: withdrawn files are still in effect; 'cfagent --dismiss' on a host accepts that");
             stderr_line(&format!(
-                "  hint: withdrawn files are still in effect; to remove them, adopt them and push again: control: any:: {ADOPT_PATHS} = ( {files} )"
+                "  hint: to remove those that hosts must lose, adopt them and push again: control: any:: {ADOPT_PATHS} = ( {files} )"
             ));
         }
     }

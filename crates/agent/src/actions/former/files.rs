@@ -12,6 +12,7 @@ use crate::records::ledger::{Copied, Named};
 use crate::records::leftovers::Subject;
 use crate::services::key_of_name;
 use crate::{BytesPath, Run};
+use dsau_policy::adoption::adoptable_file;
 use dsau_policy::{Attrs, Body, ClassExpr, Pos, Rule, Section};
 
 /// The former files, with their entries in the ledger.
@@ -43,7 +44,7 @@ pub(super) fn find(run: &Run<'_>, possible: &mut Possible) -> io::Result<Vec<(Pa
     Ok(former)
 }
 
-/// The files that were left behind, and have been adopted since. Most of them have lost their entries in the ledger.
+/// The delivered files that were left behind, and have been adopted since. Most of them have lost their entries in the ledger.
 fn adopted_leftovers(run: &Run<'_>) -> Vec<PathBuf> {
     let adopted = adoption::declared(&run.query);
     let was_adopted = false;
@@ -51,6 +52,7 @@ fn adopted_leftovers(run: &Run<'_>) -> Vec<PathBuf> {
     progress
         .leftovers
         .iter()
+        .filter(|leftover| adoptable_file(&leftover.text).is_some())
         .filter_map(|leftover| leftover.subject.path())
         .filter(|path| adopted.adopts(path, was_adopted))
         .collect()

@@ -11,8 +11,8 @@ use crate::actions::adoption;
 use crate::changes::At;
 use crate::changes::undo::PackageOwners;
 use crate::records::ledger::Copied;
-use crate::records::leftovers::{CHANGED_ON_HOST, EXISTED_BEFORE};
 use crate::{BytesPath, Run};
+use dsau_policy::adoption::{CHANGED_ON_HOST, EXISTED_BEFORE};
 use dsau_policy::{Rule, Section};
 use dsau_transfer::fsx::Meta;
 

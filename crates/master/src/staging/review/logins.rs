@@ -2,12 +2,14 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use bstr::{BStr, BString, ByteSlice};
 
 use super::files_of_classes;
 use crate::Master;
 use crate::history::{MAX_POLICY, ObjectKind, SECRET_SUFFIX, Snapshot, TreeState, place_of};
+use dsau_policy::adoption::{AdoptedPaths, adoptable_file};
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::footprint::below_site;
 use dsau_policy::{KnownHost, Membership, Outline, Rule, canonify};
@@ -20,6 +22,9 @@ const SUDOERS: &str = "/etc/sudoers";
 const AUTHORIZED_KEYS: &str = "/authorized_keys";
 /// `AuthorizedKeysFile` of sshd_config(5) often names a file for each user below it.
 const SSH: &str = "/etc/ssh/";
+
+/// Returns the lines by which a host has last reported what it has left behind.
+pub type Leftovers<'a> = &'a dyn Fn(&str) -> Vec<String>;
 
 /// A file of keys or of sudo on a host.
 struct LoginFile {
@@ -68,6 +73,19 @@ impl<'a> Logins<'a> {
             outline,
             hosts,
         }
+    }
+
+    /// The words by which the site or one of its roles adopts paths on some host. Exclusions are left out: they may be for other hosts.
+    fn adopted_words(&self) -> Vec<BString> {
+        let contents = self.master.contents();
+        let of_roles = self
+            .outline
+            .roles()
+            .iter()
+            .filter(|role| self.outline.uses_role(role))
+            .flat_map(|role| self.tree.adopted_by(role, &contents));
+        let of_site = self.outline.adopted_words().filter(|word| !word.starts_with(b"-"));
+        of_site.cloned().chain(of_roles.map(BString::from)).collect()
     }
 
     /// Whether values decide which login files a rule copies. Only then is the policy evaluated, which takes a while.
@@ -160,6 +178,8 @@ pub(super) struct LoginChange<'a> {
     old: Logins<'a>,
     new: &'a Logins<'a>,
     with_values: bool,
+    /// If the new tree adopts further paths: all that it adopts.
+    adopted: Option<AdoptedPaths>,
 }
 
 impl<'a> LoginChange<'a> {
@@ -171,11 +191,36 @@ impl<'a> LoginChange<'a> {
                 .any(|(path, _)| is_policy(old.tree, path) || is_policy(new.tree, path))
         };
         let with_values = (old.depend_on_values() || new.depend_on_values()) && has_new_policy();
-        LoginChange { old, new, with_values }
+
+        let words = new.adopted_words();
+        let adopts_more = !words.is_empty() && words != old.adopted_words();
+        let adopted = adopts_more.then(|| AdoptedPaths::of(words));
+        LoginChange {
+            old,
+            new,
+            with_values,
+            adopted,
+        }
+    }
+
+    /// A file for the login that an earlier push has withdrawn, and that a new adoption would remove.
+    fn adopted_leftover(&self, host: KnownHost<'_>, user: &str, leftovers: Leftovers<'_>) -> Option<BString> {
+        let adopted = self.adopted.as_ref()?;
+        let unknown = LoginFile {
+            source: BString::default(),
+            is_of_element: false,
+        };
+        let was_adopted = false;
+        leftovers(host.name)
+            .iter()
+            .filter_map(|line| adoptable_file(line))
+            .filter(|path| is_login_file(path.as_bytes()) && adopted.adopts(Path::new(path), was_adopted))
+            .map(BString::from)
+            .find(|path| self.new.serves(path, &unknown, user))
     }
 
     /// The first file by which `user` logs in to a host, and that the host no longer gets.
-    pub fn lost_file(&self, host: KnownHost<'_>, user: &str) -> Option<BString> {
+    pub fn lost_file(&self, host: KnownHost<'_>, user: &str, leftovers: Leftovers<'_>) -> Option<BString> {
         // A file is lost only if the host certainly had it, and certainly does not get it any more.
         let mut had = self.old.of_host(host, Membership::Yes, self.with_values);
         had.retain(|path, file| self.old.serves(path, file, user));
@@ -183,6 +228,8 @@ impl<'a> LoginChange<'a> {
             let kept = self.new.of_host(host, Membership::Unknown, self.with_values);
             had.retain(|path, _| !kept.contains_key(path));
         }
-        had.into_keys().next()
+        had.into_keys()
+            .next()
+            .or_else(|| self.adopted_leftover(host, user, leftovers))
     }
 }

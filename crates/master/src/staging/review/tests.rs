@@ -56,7 +56,7 @@ impl Fleet {
         staging.targets.registry.identities = HOSTS.into_iter().map(identity).collect();
 
         let frozen = staging.freeze().unwrap();
-        let review = staging.review(&frozen, hosts).unwrap();
+        let review = staging.review(&frozen, hosts, &|_| Vec::new()).unwrap();
         if review.refusals.is_empty() {
             let log = master.push_log().unwrap();
             let revision = log
@@ -194,7 +194,7 @@ fn short_name_of_two_hosts_is_reported() {
         .map(|name| (name.into(), Record::default()))
         .collect();
     let frozen = staging.freeze().unwrap();
-    let warnings = staging.review(&frozen, &[]).unwrap().warnings;
+    let warnings = staging.review(&frozen, &[], &|_| Vec::new()).unwrap().warnings;
     assert_eq!(warnings, [Warning::Namesakes("master_files/web/etc/key".into())]);
 }
 
