@@ -8,7 +8,8 @@ use std::process::Command;
 use assert_cmd::assert::{Assert, OutputAssertExt};
 use predicates::str::contains;
 
-const INFO: &str = r#"{"store": {"graphDriverName": "overlay"}, "host": {"cgroupVersion": "v2", "security": {"rootless": true},
+const INFO: &str = r#"{"store": {"graphDriverName": "overlay"}, "version": {"Version": "4.3.1"},
+    "host": {"cgroupVersion": "v2", "security": {"rootless": true},
     "idMappings": {"uidmap": [{"size": 1}, {"size": 65536}], "gidmap": [{"size": 65537}]}}}"#;
 
 /// It has no containers and no images, and cannot pull any.
@@ -69,6 +70,7 @@ fn missing_requirements_say_what_to_do() {
         (INFO.replace("v2", "v1"), "systemd.unified_cgroup_hierarchy=1"),
         (INFO.replace("65537", "1"), "usermod --add-subuids"),
         ("{}".into(), "needs Podman 4"),
+        (INFO.replace("4.3.1", "3.4.4"), "Podman 3.4.4 is too old"),
     ] {
         workspace.with_info(&info, "-C site").code(4).stderr(contains(hint));
     }
@@ -99,6 +101,37 @@ fn test_that_cannot_run_is_an_error_for_ci_too() {
             .unwrap()
             .count(),
         0
+    );
+}
+
+#[test]
+fn default_image_is_a_numbered_release() {
+    Workspace::new()
+        .cftest("-C site")
+        .code(4)
+        .stderr(contains("cannot pull the image debian:13"));
+}
+
+#[test]
+fn report_has_a_case_if_nothing_differs() {
+    testkit::needs!("git");
+    let workspace = Workspace::new();
+    let top = workspace.0.path();
+    let script = "git init -q && git add -A && git -c user.name=a -c user.email=a@example.com commit -qm a && ln -s $(command -v git) ../bin";
+    Command::new("sh")
+        .args(["-c", script])
+        .current_dir(top.join("site"))
+        .assert()
+        .success();
+
+    workspace
+        .cftest("-C site --since HEAD --junit results.xml")
+        .success()
+        .stdout("");
+    let xml = fs::read_to_string(top.join("results.xml")).unwrap();
+    assert!(
+        xml.contains("tests=\"1\" failures=\"0\" errors=\"0\" skipped=\"1\""),
+        "{xml}"
     );
 }
 

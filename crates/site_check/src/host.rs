@@ -63,7 +63,7 @@ pub(super) fn own_classes(name: &str) -> [BString; 2] {
 }
 
 /// The class that selects a file of values: `debian_13` for `roles/nginx/defaults.debian_13.toml`.
-fn class_of_values(name: &[u8]) -> &BStr {
+pub(super) fn class_of_values(name: &[u8]) -> &BStr {
     RolePath::of(name).map_or(name.into(), |path| path.variant.unwrap_or(path.role).into())
 }
 
@@ -323,7 +323,7 @@ impl<'s> Host<'s> {
     }
 
     /// The classes with values that only the host can evaluate.
-    fn possible_classes(&self) -> Vec<BString> {
+    pub fn possible_classes(&self) -> Vec<BString> {
         self.value_classes()
             .into_iter()
             .filter(|(rank, _)| *rank == Rank::Possible)
@@ -425,7 +425,7 @@ impl<'s> Host<'s> {
     }
 
     /// Prepares the rules in the files that the host imports under classes that only it can evaluate. `None` if there are none.
-    fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
+    pub fn prepare_undecided(&self, prepared: &Prepared) -> Option<Prepared> {
         let policy = self.policy();
         let of_all_classes = self.site.survey().main().next()?;
         let Ok(program) = &*policy else { return None };

@@ -11,10 +11,10 @@ use bstr::{BStr, BString, ByteSlice};
 use crate::Site;
 use crate::host::{Assumed, Host, Prepared, Source};
 use crate::tree::{ENCRYPTED, OTHERS_READ, OTHERS_SEARCH, Tree};
-use dsau_policy::Membership;
 use dsau_policy::data::TEMPLATE_SUFFIX;
 use dsau_policy::download::served_path;
 use dsau_policy::footprint::selection;
+use dsau_policy::{Membership, Pos};
 use dsau_rules::{BytesPath, FileRules};
 use dsau_transfer::fsx::{Entry, Kind};
 
@@ -31,6 +31,10 @@ pub(super) struct Installed {
     pub entry: Entry,
     /// False if the file depends on a class that only the host can evaluate.
     pub is_certain: bool,
+    /// The place of the rule that copies it.
+    pub rule: Pos,
+    /// The class of its directory, if only the host can evaluate that class.
+    pub condition: Option<BString>,
     /// A rule keeps other users out of a directory above the file.
     is_enclosed: bool,
 }
@@ -67,7 +71,7 @@ impl Host<'_> {
             .collect()
     }
 
-    fn installed_with(
+    pub(super) fn installed_with(
         &self,
         prepared: &Prepared,
         wanted: &dyn Fn(&BStr) -> bool,
@@ -168,6 +172,8 @@ impl Host<'_> {
                 content,
                 entry,
                 is_certain,
+                rule: source.rule.pos.clone(),
+                condition: source.condition(),
                 is_enclosed,
             },
         ))

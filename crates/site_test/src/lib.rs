@@ -23,9 +23,9 @@ mod session;
 mod steps;
 mod subject;
 
-pub use containers::{Engine, LISTENER_VARIABLE, pass_listeners};
+pub use containers::{Engine, LISTENER_VARIABLE, SCOPE_VARIABLE, pass_listeners};
 pub use error::TestError;
 pub use proxy::Destination;
-pub use report::{Failure, HostReport, Observer, Outcome, Step, StepReport, TestReport};
+pub use report::{Count, Failure, HostReport, Observer, Outcome, Step, StepReport, TestReport, Tried};
 pub use session::{Options, Session};
 pub use subject::{Role, ShippedFiles, SiteTree, Subject};

@@ -101,15 +101,37 @@ impl HostReport {
     }
 }
 
+/// How many of something were tried, and how many there are.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Count {
+    pub tried: usize,
+    pub total: usize,
+}
+
+/// The extent of a test. The rules, files and scripts are those of the hosts that were tried.
+#[derive(Clone, Debug, Default)]
+pub struct Tried {
+    /// Each image, with the name that its system gives itself.
+    pub systems: Vec<String>,
+    pub hosts: Count,
+    pub rules: Count,
+    pub files: Count,
+    pub scripts: Count,
+}
+
 /// The result for a site, or for one case of a role.
 #[derive(Clone, Debug, Default)]
 pub struct TestReport {
     /// `ROLE` or `ROLE/CASE`; `None` for a site.
     pub case: Option<String>,
     pub hosts: Vec<HostReport>,
+    /// `None` if no host was tried.
+    pub tried: Option<Tried>,
+    /// What may be intended, but has changed for the worse or has no effect.
+    pub warnings: Vec<String>,
     /// What the test says nothing about, each with the reason.
     pub untested: Vec<String>,
-    /// The units of the site that are in the state failed at the end, and that no rule says must run.
+    /// The units that are in the state failed at the end, and that no rule says must run.
     pub failed_units: Vec<String>,
     /// What a rollback has left on the hosts.
     pub not_undone: Vec<String>,

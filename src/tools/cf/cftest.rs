@@ -19,7 +19,8 @@ use dsau_base::sys::{Paths, child};
 use dsau_policy::Severity;
 use dsau_site_check::Purpose;
 use dsau_site_test::{
-    Destination, Engine, LISTENER_VARIABLE, Observer, Role, Session, SiteTree, Subject, TestError, TestReport,
+    Destination, Engine, LISTENER_VARIABLE, Observer, Role, SCOPE_VARIABLE, Session, SiteTree, Subject, TestError,
+    TestReport,
 };
 use progress::Progress;
 
@@ -46,7 +47,7 @@ struct Options {
     /// Try the hosts for which something differs from COMMIT, and also the upgrade from there and its rollback
     #[arg(long, value_name = "COMMIT")]
     since: Option<String>,
-    /// Start the hosts from this image, and not from that of the site or debian:stable
+    /// Start the hosts from this image, and not from that of the site or debian:13
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
     /// Let the hosts connect to this destination outside of the test; may be repeated
@@ -67,7 +68,7 @@ struct Options {
     /// Also write the results to FILE, as XML of JUnit
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Hosts, lists such as web[1-3], and @GROUP; by default one host of each combination of roles
+    /// Hosts, lists such as web[1-3], and @GROUP; by default one of the hosts that get the same
     #[arg(value_name = "HOST")]
     hosts: Vec<String>,
 }
@@ -109,7 +110,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         Fail::usage("there is no site here: neither this directory nor one above it has inputs/cfagent.conf")
             .hint("change to a clone of the site, or try one role with --role")
     })?;
-    if let (Subject::Site(tree), None) = (&subject, &options.shell) {
+    if let (Subject::Site(tree), None) = (&subject, &options.shell)
+        && std::env::var_os(SCOPE_VARIABLE).is_none()
+    {
         check(tree)?;
     }
 

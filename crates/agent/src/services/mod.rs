@@ -45,6 +45,7 @@ pub use decisions::status::{Status, Step};
 pub use managers::history::monotonic_now;
 pub use managers::manager_of;
 pub use managers::systemd::enabled_instances;
+pub use managers::unit_files::needs_machine;
 pub use neighbours::{Neighbours, Restored, Survey};
 pub use state::all_states::{dismiss_rejections, forget_states, owe_reloads, state_dirs};
 pub use state::checks::AcceptedChecks;

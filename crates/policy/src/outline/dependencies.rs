@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::Outline;
 use super::imports::Guard;
+use super::{HostClasses, Membership, Outline};
 use crate::footprint::{RESOLVER_FILE, may_be_within, may_cover, names_in, path_pattern, words};
 use crate::program::uses::{assignment_texts, rule_texts};
 use crate::syntax::ast::Assignment;
@@ -152,6 +152,27 @@ impl Outline {
             None => path_pattern(&[b"*/", self.expand(rule.promiser.as_bstr()).as_slice()].concat()),
         };
         has_keys && matches(&pattern, home)
+    }
+
+    /// All rules and assignments that a host has or may have. A line of `classes:` counts only if the name of the host leaves its result
+    /// open.
+    pub fn statements_of(&self, host: &HostClasses<'_>) -> Vec<Statement> {
+        let may_have = |guards: &[Guard]| host.passes_all(guards) != Membership::No;
+        let groups = self
+            .groups
+            .iter()
+            .filter(|group| group.is_mixed && host.has(group.assignment.name.as_bstr()) == Membership::Unknown)
+            .map(|group| (&group.assignment, &group.guards));
+        let assignments = groups
+            .chain(self.assignments.iter().map(|(assignment, guards)| (assignment, guards)))
+            .filter(|(_, guards)| may_have(guards))
+            .map(|(assignment, guards)| Statement::of_assignment(assignment, guards));
+        let rules = self
+            .all_rules
+            .iter()
+            .filter(|(_, guards)| may_have(guards))
+            .map(|(rule, guards)| Statement::of_rule(rule, guards));
+        assignments.chain(rules).collect()
     }
 
     /// The assignments of the variables and groups in `names`. The names that these assignments use are followed in turn, and are added

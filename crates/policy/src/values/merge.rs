@@ -178,6 +178,22 @@ impl Values {
             .collect()
     }
 
+    /// Each value that is not a table with keys: its dotted name, its text or formula, and its file.
+    pub fn leaves(&self) -> Vec<(String, String, Arc<str>)> {
+        let mut leaves = Vec::new();
+        let mut pending: Vec<_> = self.root.iter().map(|(key, node)| (key.clone(), node)).collect();
+        while let Some((name, node)) = pending.pop() {
+            match &node.kind {
+                Kind::Table(table) if !table.is_empty() => {
+                    pending.extend(table.iter().map(|(key, node)| (format!("{name}.{key}"), node)));
+                }
+                Kind::Derived(formula) => leaves.push((name, formula.text.clone(), Arc::clone(&node.pos.file))),
+                _ => leaves.push((name, node.to_public_json().to_string(), Arc::clone(&node.pos.file))),
+            }
+        }
+        leaves
+    }
+
     /// Each value at or below a dotted name: its name, its text, and where it comes from.
     pub fn explain(&self, name: &str) -> Vec<(String, String, String)> {
         let mut lines = Vec::new();

@@ -10,7 +10,7 @@ use dsau_policy::footprint::{path_in_site, selection};
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{Context, Membership, Rule, Section, canonify};
 
-use super::{Host, Prepared};
+use super::{Host, Prepared, class_of_values};
 
 /// A file or directory that a rule copies.
 pub struct Source<'r> {
@@ -137,6 +137,15 @@ impl Host<'_> {
 }
 
 impl Source<'_> {
+    /// The class of a class directory, if only the host can evaluate it.
+    pub fn condition(&self) -> Option<BString> {
+        let name = match RolePath::of(&self.path) {
+            Some(_) => class_of_values(&self.path),
+            None => self.path.rsplit_str("/").next()?.as_bstr(),
+        };
+        (self.rank == Some(Rank::Possible)).then(|| canonify(name))
+    }
+
     /// The values from which the rule was made. They do not concern the files of a class directory.
     pub(super) fn origin(&self) -> Option<&Origin> {
         if self.is_class_directory {

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
+use nix::sys::stat::{Mode, umask};
+
 use super::podman::{Input, PODMAN_TIMEOUT, Podman};
 use super::requirements;
 use crate::error::TestError;
@@ -42,6 +44,8 @@ impl Engine {
     /// Checks this machine, and removes what killed calls have left.
     pub fn start(cache: PathBuf, observer: &dyn Observer) -> Result<Engine, TestError> {
         let podman = requirements::check(observer)?;
+        // What this process and Podman write ends up on the hosts, whose other users must be able to read it.
+        umask(Mode::from_bits_truncate(0o022));
         let labs = cache.join("labs");
         DirBuilder::new()
             .recursive(true)
@@ -234,7 +238,7 @@ impl Claim<'_> {
             "--workdir=/",
             "--image-volume=ignore",
             "--no-healthcheck",
-            "--pids-limit=0",
+            "--pids-limit=-1",
         ]);
         words.extend(limits.iter().chain(&cgroup).map(String::as_str));
         words.extend(arguments);

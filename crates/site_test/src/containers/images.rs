@@ -15,6 +15,7 @@ use super::podman::{Input, failure_of};
 use crate::error::TestError;
 use crate::proxy::Rules;
 use crate::report::Observer;
+use crate::subject::DEFAULT_IMAGE;
 use dsau_base::sys::Paths;
 
 const SYSTEM_SCRIPT: &str = include_str!("scripts/system.sh");
@@ -131,6 +132,11 @@ impl<'a> Images<'a> {
             )
         };
         let id = inspect().or_else(|_| {
+            if base == DEFAULT_IMAGE
+                && let Some(id) = self.default_as_stable()
+            {
+                return Ok(id);
+            }
             let what = format!("pull the image {base}");
             self.observer.note(&format!("pulling the image {base}"));
             let mut command = podman.command(["pull", "--quiet", "--", base]);
@@ -144,6 +150,25 @@ impl<'a> Images<'a> {
         })?;
         self.bases.insert(base.into(), id.clone());
         Ok(id)
+    }
+
+    /// The ID of `debian:stable`, if Podman has that image and it is the release of the default one.
+    fn default_as_stable(&self) -> Option<String> {
+        let podman = &self.engine.podman;
+        let id = podman
+            .run(
+                "inspect the image",
+                &["image", "inspect", "--format={{.Id}}", "debian:stable"],
+            )
+            .ok()?;
+        let claim = self.engine.claim_new().ok()?;
+        let container = claim
+            .create("release", &["--entrypoint=cat", &id, "/etc/debian_version"])
+            .ok()?;
+        let version = podman
+            .run("read the release", &["start", "--attach", &container])
+            .ok()?;
+        (format!("debian:{}", version.split('.').next()?) == DEFAULT_IMAGE).then_some(id)
     }
 
     fn add_system(&self, from: &str, kind: &str, name: &str, rules: &Rules) -> Result<(), TestError> {

@@ -1,11 +1,12 @@
 //! Starts, reboots and keeps the hosts of a test.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::IsTerminal;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,19 @@ pub(crate) struct Machine {
     pub entry: Entry,
     /// The prepared image.
     pub image: String,
+    /// Whether it has the route ssh.
+    #[serde(default)]
+    pub is_linked: bool,
+}
+
+/// How the last login on a host has worked.
+#[derive(Clone, Default)]
+pub(crate) enum Login {
+    #[default]
+    Usual,
+    /// With its user and port.
+    Moved(String),
+    Lost,
 }
 
 impl Machine {
@@ -125,6 +139,7 @@ pub(crate) struct Lab<'e> {
     gateway: Gateway,
     containers: Vec<String>,
     proxy: Proxy,
+    logins: Mutex<BTreeMap<String, Login>>,
     claim: Claim<'e>,
 }
 
@@ -143,6 +158,7 @@ impl<'e> Lab<'e> {
                 return Ok(Lab {
                     proxy: gateway.open(podman, &blueprint.book, &rules)?,
                     is_reused: true,
+                    logins: Mutex::default(),
                     gateway_container: kept.gateway,
                     containers: kept.containers,
                     blueprint,
@@ -164,6 +180,7 @@ impl<'e> Lab<'e> {
         let mut lab = Lab {
             proxy: gateway.open(podman, &blueprint.book, &rules)?,
             is_reused: false,
+            logins: Mutex::default(),
             containers: Vec::new(),
             blueprint,
             rules,
@@ -182,6 +199,16 @@ impl<'e> Lab<'e> {
 
     pub fn machine(&self, name: &str) -> Option<&Machine> {
         self.blueprint.machines.iter().find(|machine| machine.name() == name)
+    }
+
+    pub fn login(&self, machine: &Machine) -> Login {
+        let logins = self.logins.lock().unwrap_or_else(PoisonError::into_inner);
+        logins.get(machine.name()).cloned().unwrap_or_default()
+    }
+
+    pub fn set_login(&self, machine: &Machine, login: Login) {
+        let mut logins = self.logins.lock().unwrap_or_else(PoisonError::into_inner);
+        logins.insert(machine.name().into(), login);
     }
 
     /// See [`Proxy::refused`].
@@ -237,6 +264,8 @@ impl<'e> Lab<'e> {
             // In a user namespace, the kernel itself protects the settings of the machine. It lets a sandboxed unit mount /proc only if
             // no part of it is hidden.
             options.push("--security-opt=unmask=/proc/*".into());
+            // These give nothing outside of the namespace, but a unit that asks for them does not start without them.
+            options.push("--cap-add=IPC_LOCK,SYS_RESOURCE".into());
             for range in ids::map(available, &self.blueprint.ids)? {
                 options.extend([format!("--uidmap={range}"), format!("--gidmap={range}")]);
             }
@@ -318,7 +347,15 @@ impl<'e> Lab<'e> {
         let mut words = vec!["bash", "/opt/cftest/master.sh", "enroll"];
         words.extend(self.blueprint.machines[1..].iter().map(Machine::name));
         let list = Input::Bytes(self.blueprint.host_list.as_bytes());
-        self.must("set up the master", self.master(), &words, list).map(drop)
+        self.must("set up the master", self.master(), &words, list)?;
+
+        let linked = self.blueprint.machines.iter().filter(|machine| machine.is_linked);
+        let names: Vec<_> = linked.map(Machine::name).collect();
+        if !names.is_empty() {
+            let words = [&["csync_wizard", "--no-run", "--route", "ssh"], &names[..]].concat();
+            self.must("set up the route ssh", self.master(), &words, Input::Empty)?;
+        }
+        Ok(())
     }
 
     /// Shuts a host down, and starts it again. Returns when its boot is complete.

@@ -2,10 +2,12 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
 use bstr::ByteSlice;
-use nix::unistd::{AccessFlags, access};
+use nix::unistd::{AccessFlags, access, getuid};
 use serde::Deserialize;
 
 use super::podman::{Input, PODMAN_TIMEOUT, Podman, failure_of};
@@ -15,12 +17,22 @@ use dsau_base::text::error_text;
 
 /// Accounts such as nobody need this many IDs.
 const MIN_IDS: u32 = 65_536;
+const MIN_VERSION: u32 = 4;
+/// This variable is set when cftest has started itself again, in a scope of systemd.
+pub const SCOPE_VARIABLE: &str = "DSAU_CFTEST_SCOPE";
 
 /// The parts of `podman info` that matter here.
 #[derive(Deserialize)]
 struct Info {
     host: HostInfo,
     store: StoreInfo,
+    version: Option<VersionInfo>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct VersionInfo {
+    version: String,
 }
 
 #[derive(Deserialize)]
@@ -77,12 +89,15 @@ fn read_info() -> Result<Info, TestError> {
     })?;
 
     if !output.status.success() {
-        let hint = if output.stderr.contains_str("newuidmap") {
-            "install the package uidmap, or shadow-utils"
+        let says = |words: &[&str]| words.iter().any(|word| output.stderr.contains_str(word));
+        let hint = if says(&["newuidmap", "newgidmap"]) {
+            Some("install the package uidmap, or shadow-utils")
+        } else if says(&["user namespace", "cannot clone", "re-exec"]) {
+            Some("without root, Podman needs user namespaces; 'sysctl user.max_user_namespaces' must not be 0")
         } else {
-            "without root, Podman needs user namespaces; 'sysctl user.max_user_namespaces' must not be 0"
+            None
         };
-        return Err(failure_of("use Podman", &output).hinting(hint));
+        return Err(failure_of("use Podman", &output).with_hint(hint.map(String::from)));
     }
     serde_json::from_slice(&output.stdout).map_err(|error| {
         TestError::machine(format_args!("cannot read the output of 'podman info': {error}"))
@@ -120,17 +135,68 @@ fn own_cgroup() -> Result<String, TestError> {
     groups
         .lines()
         .filter_map(|line| line.strip_prefix("0::"))
-        .find(|group| access(format!("/sys/fs/cgroup{group}/cgroup.procs").as_str(), AccessFlags::W_OK).is_ok())
-        .map(|group| group.trim_end_matches('/').into())
-        .ok_or_else(|| {
-            TestError::machine("this user has no session of systemd, and so no control group for the hosts")
-                .hinting("log in as the user, not with su or sudo; for a service account, run 'loginctl enable-linger USER' as root")
+        .find(|group| {
+            access(
+                format!("/sys/fs/cgroup{group}/cgroup.procs").as_str(),
+                AccessFlags::W_OK,
+            )
+            .is_ok()
         })
+        .map(|group| group.trim_end_matches('/').into())
+        .ok_or_else(restart_in_scope)
+}
+
+/// Replaces this process by the same call in a control group that the user's systemd delegates. A job of CI needs that, because it is a
+/// part of a service of root. Returns only if it fails.
+fn restart_in_scope() -> TestError {
+    let in_scope = || {
+        let mut command = Command::new("systemd-run");
+        command.args(["--quiet", "--user", "--scope", "--property=Delegate=yes", "--"]);
+        if std::env::var_os("XDG_RUNTIME_DIR").is_none() {
+            command.env("XDG_RUNTIME_DIR", format!("/run/user/{}", getuid()));
+        }
+        command
+    };
+    let works = || {
+        Podman::finish(in_scope().arg("true"), Input::Empty, PODMAN_TIMEOUT).is_ok_and(|output| output.status.success())
+    };
+
+    let mut output = String::new();
+    if std::env::var_os(SCOPE_VARIABLE).is_none()
+        && works()
+        && let Ok(program) = std::env::current_exe()
+    {
+        // Before the options, the program `dsau` needs the name of the tool.
+        let mut arguments = std::env::args_os();
+        let is_named = arguments
+            .next()
+            .is_some_and(|name| Path::new(&name).ends_with("cftest"))
+            && !program.ends_with("cftest");
+        let mut command = in_scope();
+        command
+            .env(SCOPE_VARIABLE, "1")
+            .arg(program)
+            .args(is_named.then_some("cftest"));
+        output = error_text(&command.args(arguments).exec());
+    }
+    TestError::failed("this user has no session of systemd, and so no control group for the hosts", output).hinting(
+        "log in as the user, not with su or sudo; for a service account, run 'loginctl enable-linger USER' as root, so that \
+         'systemd-run --user --scope true' works",
+    )
 }
 
 /// Finds Podman, and checks that it can run hosts.
 pub(super) fn check(observer: &dyn Observer) -> Result<Podman, TestError> {
-    let Info { host, store } = read_info()?;
+    let Info { host, store, version } = read_info()?;
+    if let Some(VersionInfo { version }) = version
+        && version.split('.').next().and_then(|major| major.parse().ok()) < Some(MIN_VERSION)
+    {
+        return Err(
+            TestError::machine(format_args!("Podman {version} is too old")).hinting(format_args!(
+                "cftest needs Podman {MIN_VERSION} or later, as in Debian 12 and Ubuntu 24.04"
+            )),
+        );
+    }
     if host.service_is_remote {
         return Err(TestError::machine("Podman is connected to another machine").hinting("unset CONTAINER_HOST"));
     }

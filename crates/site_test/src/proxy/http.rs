@@ -106,7 +106,13 @@ pub(super) fn answer(shared: &Shared, mut client: TcpStream) -> io::Result<()> {
     }
 
     // Behind another proxy, names need not resolve on this machine.
-    let upstream = Upstream::for_destination(destination, request.path.is_none());
+    let upstream = match Upstream::for_destination(destination, request.path.is_none()) {
+        Ok(upstream) => upstream,
+        Err(text) => {
+            shared.note_refusal(text.clone());
+            return refuse(&client, 502, &text);
+        }
+    };
     let first_hop = upstream.as_ref().map_or(destination, |upstream| &upstream.address);
     let addresses = if upstream.is_some() {
         resolve(first_hop)

@@ -116,10 +116,12 @@ fn resolve(destination: &Destination) -> io::Result<Vec<SocketAddr>> {
         .collect())
 }
 
-/// Connects to the first address that answers.
+/// Connects to the first address that answers. Those of IPv4 come first, because a broken route of IPv6 often drops packets silently.
 fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut last_error = io::Error::other("the name has no address");
-    for address in addresses {
+    let mut addresses = addresses.to_vec();
+    addresses.sort_by_key(SocketAddr::is_ipv6);
+    for address in &addresses {
         match TcpStream::connect_timeout(address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => last_error = error,

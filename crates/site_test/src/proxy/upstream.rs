@@ -19,16 +19,23 @@ fn variable(name: &str) -> Option<String> {
 }
 
 impl Upstream {
-    pub fn for_destination(destination: &Destination, is_tunnel: bool) -> Option<Upstream> {
-        if is_exempt(&destination.host, &variable("no_proxy").unwrap_or_default()) {
-            return None;
+    /// `None` if the destination needs no proxy. The error names a variable that cannot be used.
+    pub fn for_destination(destination: &Destination, is_tunnel: bool) -> Result<Option<Upstream>, String> {
+        let name = if is_tunnel { "https_proxy" } else { "http_proxy" };
+        let url = variable(name).unwrap_or_default();
+        if url.is_empty() || is_exempt(&destination.host, &variable("no_proxy").unwrap_or_default()) {
+            return Ok(None);
         }
-        Upstream::parse(&variable(if is_tunnel { "https_proxy" } else { "http_proxy" })?)
+        let upstream = Upstream::parse(&url).ok_or_else(|| format!("{name} must have the form http://HOST:PORT"))?;
+        Ok(Some(upstream))
     }
 
     /// Parses `[http://][USER:PASSWORD@]HOST[:PORT][/]`.
     fn parse(url: &str) -> Option<Upstream> {
         let rest = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
+        if rest.contains("://") {
+            return None;
+        }
         let (authorization, address) = match rest.rsplit_once('@') {
             Some((login, address)) => {
                 let encoded = STANDARD.encode(percent_decoded(login));
@@ -72,6 +79,7 @@ mod tests {
         assert_eq!(upstream.address.to_string(), "proxy.example.com:3128");
         assert_eq!(upstream.authorization, "Proxy-Authorization: Basic YW5uOnBAc3M=\r\n");
         assert_eq!(Upstream::parse(""), None);
+        assert_eq!(Upstream::parse("https://ann:x@proxy.example.com:3128"), None);
     }
 
     #[test]

@@ -121,12 +121,6 @@ impl<'a> Session<'a> {
                 .filter(|host| seen.insert(&host.name)),
         );
 
-        let address_of = |host: &str| {
-            let mut addresses = tree.settings.addresses.iter();
-            addresses
-                .find(|(name, _)| HostName::new(name).can_mean(host))
-                .map(|(_, address)| *address)
-        };
         let mut book = AddressBook::default();
         let master_aliases = listed
             .iter()
@@ -135,10 +129,10 @@ impl<'a> Session<'a> {
         book.add_host(
             &tree.master,
             master_aliases.unwrap_or_default(),
-            address_of(&tree.master),
+            tree.address_of(&tree.master),
         );
         for host in listed.iter().filter(|host| host.name != tree.master) {
-            book.add_host(&host.name, &host.aliases, address_of(&host.name));
+            book.add_host(&host.name, &host.aliases, tree.address_of(&host.name));
         }
         let rules = rules(&book, &self.options.allowed);
         book.add_forwards(&rules.allowed);
@@ -159,6 +153,7 @@ impl<'a> Session<'a> {
             }
             machines.push(Machine {
                 entry: entry.clone(),
+                is_linked: tree.is_linked(&entry.name),
                 image: images.prepared(base, is_master, &rules)?,
             });
         }

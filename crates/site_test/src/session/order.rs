@@ -1,5 +1,6 @@
 //! The order of the steps, and which hosts take each.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Instant;
 
@@ -7,8 +8,9 @@ use super::options::Session;
 use crate::containers::Images;
 use crate::error::TestError;
 use crate::report::{HostReport, Outcome, Step, StepReport, TestReport};
-use crate::steps::{Findings, Steps, passing};
-use crate::subject::{Bundle, HostPlan, Plan, SiteTree, check_out, select};
+use crate::steps::{Findings, Record, Steps, explain, passing};
+use crate::subject::{Bundle, HostPlan, Plan, Selection, SiteTree, check_out, folded_paths, select};
+use dsau_base::hosts::HostName;
 
 /// A site, or the site of a case, with what is needed to try it.
 pub(super) struct Test<'a> {
@@ -16,6 +18,8 @@ pub(super) struct Test<'a> {
     tree: &'a SiteTree,
     scratch: &'a Path,
     report: TestReport,
+    /// The encrypted files whose stand-ins are random.
+    random_secrets: BTreeSet<String>,
 }
 
 impl<'a> Test<'a> {
@@ -25,6 +29,7 @@ impl<'a> Test<'a> {
             session,
             tree,
             scratch,
+            random_secrets: BTreeSet::new(),
             report: TestReport {
                 case,
                 ..TestReport::default()
@@ -43,16 +48,62 @@ impl<'a> Test<'a> {
                 "nothing differs for any host since {}",
                 options.since.as_deref().unwrap_or_default()
             ));
+            self.report.untested.extend(selection.untested(self.tree, &|_| false));
             return Ok(self.report);
         }
 
-        let mut plan = Plan::new(self.tree, &selection.hosts, options.image.as_deref())?;
-        plan.note_represented(&selection.represented);
-        self.try_fresh_hosts(&plan, images)?;
+        let plan = self.plan(self.tree, &selection.hosts, &selection)?;
+        let record = Record::default();
+        let set_up = self.try_fresh_hosts(&plan, &record, images)?;
         if let Some(earlier) = &earlier {
-            self.try_upgrade(earlier, &plan, images)?;
+            self.try_upgrade(earlier, &plan, &selection, &record, images)?;
         }
+        self.conclude(&plan, &selection, &record, &set_up);
         Ok(self.report)
+    }
+
+    fn plan(&self, tree: &SiteTree, hosts: &[String], selection: &Selection) -> Result<Plan, TestError> {
+        let mut plan = Plan::new(tree, hosts, self.session.options.image.as_deref())?;
+        if selection.is_master_extra {
+            plan.drop_scripts(&tree.master);
+        }
+        Ok(plan)
+    }
+
+    /// Completes the report with what was tried and what was not, and with hints.
+    fn conclude(&mut self, plan: &Plan, selection: &Selection, record: &Record, set_up: &[&HostPlan]) {
+        let tree = self.tree;
+        let report = &mut self.report;
+        let observations = record.lock();
+        let host_count = if tree.is_for_role { 1 } else { tree.hosts().len() };
+        let (tried, untested) = observations.conclude(plan, set_up, host_count);
+        report.tried = Some(tried);
+        report.warnings.extend(observations.warnings.iter().cloned());
+        report.untested.extend(untested);
+        report
+            .untested
+            .extend(selection.untested(tree, &|host| plan.host(host).is_some()));
+
+        let mut all_secrets = BTreeSet::<&String>::new();
+        for row in &mut report.hosts {
+            let of_host = plan
+                .host(&row.host)
+                .map(|host| host.secrets.intersection(&self.random_secrets));
+            let secrets: Vec<_> = of_host.into_iter().flatten().collect();
+            for step in &mut row.steps {
+                let Outcome::Failed(failures) = &mut step.outcome else {
+                    continue;
+                };
+                for failure in failures {
+                    explain(failure, &secrets);
+                }
+            }
+            all_secrets.extend(secrets);
+        }
+        if !all_secrets.is_empty() {
+            let files = folded_paths(all_secrets);
+            report.untested.push(format!("{files}: the stand-in is random text"));
+        }
     }
 
     /// The site at the commit of `--since`. `None` without that option, or if that commit had no site.
@@ -88,9 +139,12 @@ impl<'a> Test<'a> {
         skip: &dyn Fn(&HostPlan) -> Option<String>,
         work: impl FnOnce(&[&HostPlan]) -> Result<Findings, TestError>,
     ) -> Result<Findings, TestError> {
-        self.progress(step.name());
         let start = Instant::now();
         let taking: Vec<_> = hosts.iter().copied().filter(|host| skip(host).is_none()).collect();
+        if !taking.is_empty() && step != Step::Prepare {
+            let names: Vec<_> = taking.iter().map(|host| HostName::new(&host.name).short()).collect();
+            self.progress(&format!("{}: {}", step.name(), names.join(", ")));
+        }
         let findings = work(&taking)?;
 
         for host in hosts {
@@ -135,8 +189,15 @@ impl<'a> Test<'a> {
         &mut rows[position]
     }
 
-    fn try_fresh_hosts(&mut self, plan: &Plan, images: &mut Images<'_>) -> Result<(), TestError> {
+    /// Returns the hosts that the first push has set up.
+    fn try_fresh_hosts<'p>(
+        &mut self,
+        plan: &'p Plan,
+        record: &Record,
+        images: &mut Images<'_>,
+    ) -> Result<Vec<&'p HostPlan>, TestError> {
         let bundle = self.bundle("present.tar", self.tree, plan)?;
+        self.random_secrets.clone_from(&bundle.random_secrets);
         self.report
             .untested
             .extend(plan.untested.iter().chain(&bundle.untested).cloned());
@@ -147,6 +208,7 @@ impl<'a> Test<'a> {
             lab: &lab,
             plan,
             bundle: &bundle,
+            record,
             observer: self.session.observer,
         };
         let hosts: Vec<_> = plan.hosts.iter().collect();
@@ -170,6 +232,8 @@ impl<'a> Test<'a> {
 
         let is_set_up = |host: &HostPlan| pushed.get(&host.name).is_some_and(Vec::is_empty);
         let not_set_up = |host: &HostPlan| (!is_set_up(host)).then(|| "the host is not set up".into());
+        let set_up: Vec<_> = hosts.iter().copied().filter(|host| is_set_up(host)).collect();
+        self.add_failures(first, steps.inspect(&set_up)?);
         let rerun = self.take(Step::SecondRun, &hosts, &not_set_up, |hosts| steps.second_run(hosts))?;
 
         let mut rebooted = Findings::new();
@@ -178,10 +242,11 @@ impl<'a> Test<'a> {
                 .untested
                 .push("a fresh host and a reboot: the hosts were kept from an earlier call".into());
         } else {
-            rebooted = self.take(Step::Reboot, &hosts, &not_set_up, |hosts| steps.reboot(hosts))?;
+            rebooted = self.take(Step::Reboot, &hosts, &not_set_up, |hosts| {
+                steps.reboot(hosts, &steps.units(hosts)?, "the reboot")
+            })?;
         }
 
-        let set_up: Vec<_> = hosts.iter().copied().filter(|host| is_set_up(host)).collect();
         let up = passing(&set_up, &rebooted);
         let used = self.use_services(&steps, &hosts, &up)?;
 
@@ -190,11 +255,12 @@ impl<'a> Test<'a> {
         let sound = passing(&passing(&up, &rerun), &used);
         self.add_failures(Step::Use, steps.last_look(&sound, &units)?);
         for (host, units) in &units {
-            let lines = units.failed().map(|unit| format!("{host}: {unit}"));
+            let lines = units.failed().into_iter().map(|unit| format!("{host}: {unit}"));
             self.report.failed_units.extend(lines);
         }
+        steps.survey(&hosts)?;
         self.report.refused.extend(lab.refused());
-        Ok(())
+        Ok(set_up)
     }
 
     /// Runs the scripts of each host that is `up`, if the hosts that it names are too. Otherwise their failure would hide the real one.
@@ -226,15 +292,21 @@ impl<'a> Test<'a> {
     }
 
     /// Sets hosts up with the earlier commit, rolls the present state out, and takes it back.
-    fn try_upgrade(&mut self, earlier: &SiteTree, fresh_plan: &Plan, images: &mut Images<'_>) -> Result<(), TestError> {
-        let image = self.session.options.image.as_deref();
+    fn try_upgrade(
+        &mut self,
+        earlier: &SiteTree,
+        fresh_plan: &Plan,
+        selection: &Selection,
+        record: &Record,
+        images: &mut Images<'_>,
+    ) -> Result<(), TestError> {
         let among = |tree: &SiteTree, plans: &[&Plan]| {
             let mut hosts = tree.hosts();
             hosts.retain(|host| plans.iter().any(|plan| plan.host(host).is_some()));
             hosts
         };
-        let earlier_plan = Plan::new(earlier, &among(earlier, &[fresh_plan]), image)?;
-        let plan = Plan::new(self.tree, &among(self.tree, &[fresh_plan, &earlier_plan]), image)?;
+        let earlier_plan = self.plan(earlier, &among(earlier, &[fresh_plan]), selection)?;
+        let plan = self.plan(self.tree, &among(self.tree, &[fresh_plan, &earlier_plan]), selection)?;
         if earlier_plan.hosts.is_empty() {
             self.report
                 .untested
@@ -265,12 +337,14 @@ impl<'a> Test<'a> {
             lab: &lab,
             plan: &earlier_plan,
             bundle: &earlier_bundle,
+            record: &Record::default(),
             observer: self.session.observer,
         };
         let after = Steps {
             lab: &lab,
             plan: &plan,
             bundle: &bundle,
+            record,
             observer: self.session.observer,
         };
 
@@ -295,12 +369,19 @@ impl<'a> Test<'a> {
         let prepared = after.prepare(&new_hosts)?;
         let mut is_upgraded = false;
         self.take(Step::Upgrade, &hosts, &|_| None, |hosts| {
-            let (findings, is_kept) = after.upgrade(hosts)?;
+            let (findings, is_kept) = after.upgrade(hosts, &units)?;
             is_upgraded = is_kept;
             Ok(findings)
         })?;
 
         self.add_failures(Step::Upgrade, prepared);
+        if is_upgraded {
+            for (host, units) in after.units(&hosts)? {
+                let mut lines: Vec<_> = units.failed().iter().map(|unit| format!("{host}: {unit}")).collect();
+                lines.retain(|line| !self.report.failed_units.contains(line));
+                self.report.failed_units.extend(lines);
+            }
+        }
 
         earlier_hosts.retain(|host| plan.host(&host.name).is_some());
         for host in &earlier_hosts {

@@ -3,12 +3,19 @@
 //! | file | owns |
 //! |---|---|
 //! | `push` | calling `cfrun` on the master, and reading its events |
-//! | `services` | what the hosts say about their services |
+//! | `units`, `services` | the units of a host; what the hosts say about their services |
+//! | `access` | whether the master still reaches a host, and can log in |
+//! | `record` | what the hosts have carried out, and so what is not tested |
+//! | `hints` | the failures that the test itself may have caused |
 //! | `scripts` | running the scripts of the tests |
 
+mod access;
+mod hints;
 mod push;
+mod record;
 mod scripts;
 mod services;
+mod units;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,8 +24,10 @@ use crate::containers::{Input, Lab, Machine, failure_of, in_parallel};
 use crate::error::TestError;
 use crate::report::{Failure, Observer, Step};
 use crate::subject::{Bundle, HostPlan, Plan};
+pub(crate) use hints::explain;
 use push::{Call, PUSH_TIMEOUT};
-pub(crate) use services::Units;
+pub(crate) use record::Record;
+pub(crate) use units::Units;
 
 /// The failures of each host that has taken a step.
 pub(crate) type Findings = BTreeMap<String, Vec<Failure>>;
@@ -28,6 +37,7 @@ pub(crate) struct Steps<'a> {
     pub lab: &'a Lab<'a>,
     pub plan: &'a Plan,
     pub bundle: &'a Bundle,
+    pub record: &'a Record,
     pub observer: &'a dyn Observer,
 }
 
@@ -113,6 +123,13 @@ impl Steps<'_> {
         self.with_health(hosts, findings)
     }
 
+    /// What is wrong after a push although the agent has succeeded: systemd rejects a unit, or the way in is lost.
+    pub fn inspect(&self, hosts: &[&HostPlan]) -> Result<Findings, TestError> {
+        let mut findings = self.on_each(hosts, |host, machine| self.rejected_units(host, machine))?;
+        merge(&mut findings, self.lost_access(hosts)?);
+        Ok(findings)
+    }
+
     /// Adds the unhealthy services of the hosts that have no other failure.
     fn with_health(&self, hosts: &[&HostPlan], mut findings: Findings) -> Result<Findings, TestError> {
         let unhealthy = self.on_each(&passing(hosts, &findings), |host, machine| {
@@ -155,16 +172,20 @@ impl Steps<'_> {
         Ok(findings)
     }
 
-    /// After a restart of its container, the services of a host are healthy before the agent has run.
-    pub fn reboot(&self, hosts: &[&HostPlan]) -> Result<Findings, TestError> {
-        let before = self.on_each(hosts, |_, machine| {
-            let units = self.read_units(machine)?;
-            self.lab.reboot(machine)?;
-            Ok(units)
+    /// After a restart of its container, and before the agent has run, the services of a host are healthy, the units that were active
+    /// `before` are so again, and the master reaches it.
+    pub fn reboot(
+        &self,
+        hosts: &[&HostPlan],
+        before: &BTreeMap<String, Units>,
+        event: &str,
+    ) -> Result<Findings, TestError> {
+        self.on_each(hosts, |_, machine| self.lab.reboot(machine))?;
+        let mut findings = self.on_each(hosts, |host, machine| {
+            self.services_lost(host, machine, &before[&host.name], event)
         })?;
-        self.on_each(hosts, |host, machine| {
-            self.services_lost(host, machine, &before[&host.name], "the reboot")
-        })
+        merge(&mut findings, self.lost_access(hosts)?);
+        Ok(findings)
     }
 
     /// The scripts of the tests succeed.
@@ -179,7 +200,11 @@ impl Steps<'_> {
         })?;
         // The scripts of a case break its service on purpose.
         if self.lab.blueprint.case.is_empty() {
-            self.with_health(hosts, loops)
+            let mut findings = self.with_health(hosts, loops)?;
+            let mut used = passing(hosts, &findings);
+            used.retain(|host| !host.use_scripts.is_empty());
+            merge(&mut findings, self.lost_access(&used)?);
+            Ok(findings)
         } else {
             Ok(loops)
         }
@@ -190,6 +215,7 @@ impl Steps<'_> {
         let mut findings = self.prepare(hosts)?;
         merge(&mut findings, self.fresh(hosts)?);
         let set_up = passing(hosts, &findings);
+        merge(&mut findings, self.lost_access(&set_up)?);
         merge(&mut findings, self.use_services(&set_up)?);
         Ok(findings)
     }
@@ -199,21 +225,45 @@ impl Steps<'_> {
         self.on_each(hosts, |_, machine| self.read_units(machine))
     }
 
-    /// A rollout of this state succeeds on hosts that have an earlier one. Also returns whether they have kept this state.
-    pub fn upgrade(&self, hosts: &[&HostPlan]) -> Result<(Findings, bool), TestError> {
+    /// A rollout of this state succeeds on hosts that have an earlier one, with the units `before`. They then take the steps of a fresh
+    /// host. Also returns whether they have kept this state.
+    pub fn upgrade(
+        &self,
+        hosts: &[&HostPlan],
+        before: &BTreeMap<String, Units>,
+    ) -> Result<(Findings, bool), TestError> {
         let findings = self.call(Call::Rollout, hosts)?.failures;
         if passing(hosts, &findings).len() < hosts.len() {
             return Ok((findings, false));
         }
 
         let mut findings = self.with_health(hosts, findings)?;
-        let unhealthy = findings.clone();
-        merge(
-            &mut findings,
-            self.run_scripts(&passing(hosts, &unhealthy), Step::Upgrade)?,
-        );
+        let healthy = passing(hosts, &findings);
+        merge(&mut findings, self.inspect(&healthy)?);
+        let sound = passing(hosts, &findings);
+        merge(&mut findings, self.second_run(&sound)?);
+
+        // The commit may have stopped a unit on purpose.
+        let sound = passing(hosts, &findings);
+        let upgraded = self.units(&sound)?;
+        for host in &sound {
+            let Some(before) = before.get(&host.name) else { continue };
+            for (unit, _) in upgraded[&host.name].lost_since(before, host) {
+                self.warn(host, &format!("{unit} is down after the upgrade"));
+            }
+        }
+
+        // The scripts come before the reboot, which would hide that a service has not loaded its new files.
+        merge(&mut findings, self.run_scripts(&sound, Step::Upgrade)?);
         let used = passing(hosts, &findings);
         merge(&mut findings, self.last_look(&used, &self.units(&used)?)?);
+
+        let sound = passing(hosts, &findings);
+        self.observer.progress("upgrade: reboot");
+        merge(
+            &mut findings,
+            self.reboot(&sound, &upgraded, "a reboot of the upgraded host")?,
+        );
         Ok((findings, true))
     }
 
@@ -229,6 +279,8 @@ impl Steps<'_> {
             self.services_lost(host, machine, &before[&host.name], "the rollback")
         })?;
         merge(&mut findings, lost);
+        let running = passing(hosts, &findings);
+        merge(&mut findings, self.lost_access(&running)?);
         self.send_tests()?;
         let restored = passing(hosts, &findings);
         merge(&mut findings, self.run_scripts(&restored, Step::Rollback)?);

@@ -24,6 +24,8 @@ pub(super) enum Call {
     Rerun,
     Rollout,
     Rollback,
+    /// A dry run of the copies, which needs the route in both directions.
+    Probe,
 }
 
 impl Call {
@@ -31,7 +33,7 @@ impl Call {
         match self {
             Call::Push => &["bash", "/opt/cftest/master.sh", "push", "--json"],
             Call::Rollout => &["bash", "/opt/cftest/master.sh", "push", "--json", "--batch=1,100%"],
-            Call::Rerun => &["cfrun", "--exit-status", "--json", "--no-freeze"],
+            Call::Rerun | Call::Probe => &["cfrun", "--exit-status", "--json", "--no-freeze"],
             Call::Rollback => &["cfrun", "--exit-status", "--json", "--rollback"],
         }
     }
@@ -48,6 +50,14 @@ enum Event {
         failures: Vec<PromiseNote>,
         owed: Vec<PromiseNote>,
         changes: Vec<PromiseNote>,
+    },
+    Promise {
+        host: String,
+        file: String,
+        line: u32,
+        action: String,
+        outcome: String,
+        why: Option<String>,
     },
     /// Of the check on the master.
     Finding {
@@ -121,6 +131,9 @@ impl Steps<'_> {
 
         let mut words = call.words().to_vec();
         words.extend(hosts.iter().map(|host| host.name.as_str()));
+        if call == Call::Probe {
+            words.extend(["--", "-n", "-j", "copy"]);
+        }
         let output = self
             .lab
             .exec("call cfrun", self.lab.master(), &words, Input::Empty, PUSH_TIMEOUT)?;
@@ -162,6 +175,17 @@ impl Steps<'_> {
                         .changes
                         .insert(host.name.clone(), changes.iter().map(repeated_change).collect());
                 }
+                Event::Promise {
+                    host,
+                    file,
+                    line,
+                    action,
+                    outcome,
+                    why,
+                } if call != Call::Probe => {
+                    let Some(host) = find(&host) else { continue };
+                    self.note_promise(host, format!("{}:{line}", site_path(&file)), &action, &outcome, why);
+                }
                 Event::Finding {
                     file,
                     line,
@@ -187,7 +211,7 @@ impl Steps<'_> {
                         ..Failure::new(message)
                     });
                 }
-                Event::Finding { .. } | Event::Other => {}
+                Event::Promise { .. } | Event::Finding { .. } | Event::Other => {}
             }
         }
 
@@ -210,6 +234,19 @@ impl Steps<'_> {
         Ok(result)
     }
 
+    fn note_promise(&self, host: &HostPlan, place: String, action: &str, outcome: &str, why: Option<String>) {
+        let mut record = self.record.lock();
+        let reason = match (action, outcome) {
+            (_, "skipped") => format!("the rule was skipped: {}", why.unwrap_or_default()),
+            ("shellcommands", "kept") => "the command has not run, because its unless= held".into(),
+            _ => {
+                record.carried_out.entry(place).or_default().insert(host.name.clone());
+                return;
+            }
+        };
+        record.passed_over.insert(place, reason);
+    }
+
     fn failed_promise(&self, host: &HostPlan, note: &PromiseNote) -> Failure {
         let message = match (note.promise.as_str(), note.text.as_str()) {
             ("", text) => text.into(),
@@ -230,6 +267,7 @@ impl Steps<'_> {
     fn name_origins(&self, failure: &mut Failure) {
         for (made, origin) in &self.bundle.origins {
             failure.message = failure.message.replace(made, origin);
+            failure.hint = failure.hint.take().map(|hint| hint.replace(made, origin));
             if failure.file.as_ref() == Some(made) {
                 failure.file = Some(origin.clone());
                 // The lines of a merged file are those of none of its sources.

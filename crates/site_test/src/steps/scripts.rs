@@ -17,9 +17,14 @@ const OUTPUT_LINES: usize = 30;
 const TIMED_OUT: i32 = 124;
 /// `run.sh` prints a line with this, the file, the line and its text for each call that has led to a failure, the innermost first.
 const FRAME: &str = "cftest-failed\t";
+/// It prints a line with this and the place for each failure that bash has ignored although no condition tests it.
+const IGNORED: &str = "cftest-ignored\t";
 
 fn failure_of_script(script: &str, status: i32, output: &[u8], seconds: u32) -> Failure {
-    let (frames, rest): (Vec<_>, Vec<_>) = output.lines().partition(|line| line.starts_with(FRAME.as_bytes()));
+    let (frames, rest): (Vec<_>, Vec<_>) = output
+        .lines()
+        .filter(|line| !line.starts_with(IGNORED.as_bytes()))
+        .partition(|line| line.starts_with(FRAME.as_bytes()));
     let mut failure = Failure {
         file: Some(script.into()),
         output: last_lines(&bstr::join("\n", rest), OUTPUT_LINES),
@@ -82,6 +87,20 @@ impl Steps<'_> {
                     let text = [output.stdout, output.stderr].concat();
                     failures.push(failure_of_script(script, child::code(output.status), &text, seconds));
                     break;
+                }
+
+                let mut record = self.record.lock();
+                record.passed_scripts.insert(script.clone());
+                for place in output
+                    .stdout
+                    .lines()
+                    .filter_map(|line| line.strip_prefix(IGNORED.as_bytes()))
+                {
+                    let text = format!(
+                        "{}: this line has failed, but bash ignores that before && and after !",
+                        place.as_bstr()
+                    );
+                    record.ignored_failures.insert(text);
                 }
             }
         }

@@ -1,97 +1,27 @@
 //! What the hosts say about their services and files, apart from any run of the agent.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bstr::ByteSlice;
 
 use super::Steps;
 use super::push::PUSH_TIMEOUT;
+use super::units::{Loss, Units, file_name};
 use crate::containers::{Input, Machine};
 use crate::error::TestError;
 use crate::report::{Failure, last_lines};
 use crate::subject::HostPlan;
+use dsau_base::hosts::HostName;
 use dsau_base::sys::wait;
-use dsau_base::text::UnitProperties;
 
 const JOURNAL_LINES: usize = 15;
 const MAX_CHANGED_FILES: usize = 10;
 /// The time that services get to return, as when one waits for another host that is still booting.
-const SETTLE_TIME: Duration = Duration::from_secs(15);
+pub(super) const SETTLE_TIME: Duration = Duration::from_secs(15);
 
-/// The services of a host that are active or have failed, by their units.
-pub(crate) struct Units(BTreeMap<String, UnitProperties>);
-
-/// Whether a unit is a daemon that runs until somebody stops it. Others start on demand, or belong to a login.
-fn is_daemon(name: &str, unit: &UnitProperties) -> bool {
-    let is_on_demand = !unit.text("TriggeredBy").is_empty() || !unit.text("BusName").is_empty();
-    unit.text("SubState") == "running" && !is_on_demand && unit.text("Transient") != "yes" && !name.starts_with("user@")
-}
-
-impl Units {
-    fn parse(output: &str) -> Units {
-        let units = output.split("\n\n").map(|block| UnitProperties::parse(block.lines()));
-        Units(units.map(|unit| (unit.text("Id").to_string(), unit)).collect())
-    }
-
-    fn daemons(&self) -> impl Iterator<Item = (&String, &UnitProperties)> {
-        self.0.iter().filter(|(name, unit)| is_daemon(name, unit))
-    }
-
-    fn state(&self, name: &str) -> &str {
-        self.0.get(name).map_or("inactive", |unit| unit.text("ActiveState"))
-    }
-
-    /// How often systemd has restarted each unit by itself, for those that it has.
-    fn automatic_restarts(&self) -> BTreeMap<&String, u32> {
-        let count = |unit: &UnitProperties| {
-            let is_about_to = unit.text("SubState").starts_with("auto-restart");
-            unit.text("NRestarts").parse().unwrap_or(0) + u32::from(is_about_to)
-        };
-        self.0
-            .iter()
-            .map(|(name, unit)| (name, count(unit)))
-            .filter(|(_, count)| *count > 0)
-            .collect()
-    }
-
-    /// The units of the site that have failed. Those of packages often do so in a container.
-    pub fn failed(&self) -> impl Iterator<Item = &String> {
-        let is_own =
-            |name: &&String| self.state(name) == "failed" && self.0[*name].text("FragmentPath").starts_with("/etc/");
-        self.0.keys().filter(is_own)
-    }
-
-    /// The daemons that ran `before`, and have since been started again.
-    pub(super) fn restarted_since(&self, before: &Units) -> Vec<String> {
-        let is_restarted = |name: &String, earlier: &UnitProperties| {
-            self.0
-                .get(name)
-                .is_some_and(|unit| unit.text("InvocationID") != earlier.text("InvocationID"))
-        };
-        before
-            .daemons()
-            .filter(|(name, unit)| is_restarted(name, unit))
-            .map(|(name, _)| name.clone())
-            .collect()
-    }
-
-    /// The daemons that ran `before` and no longer do, and the other units that were active and have now failed. A unit that has never
-    /// worked does not count, because packages bring some that need hardware.
-    fn lost_since(&self, before: &Units) -> Vec<String> {
-        let is_lost = |name: &str, unit: &UnitProperties| match self.state(name) {
-            "active" => false,
-            "failed" if before.state(name) == "active" => true,
-            _ => is_daemon(name, unit),
-        };
-        before
-            .0
-            .iter()
-            .filter(|(name, unit)| is_lost(name, unit))
-            .map(|(name, _)| name.clone())
-            .collect()
-    }
-}
+/// `host.sh verify` prints this before the name of each unit that systemd rejects.
+const REJECTED: &str = "cftest-rejected ";
 
 impl Steps<'_> {
     /// Also notes the time for [`Steps::changed_files`].
@@ -99,7 +29,16 @@ impl Steps<'_> {
         let output = self
             .lab
             .host_script("list the services", machine, &["units"], Input::Empty)?;
-        Ok(Units::parse(&output.to_str_lossy()))
+        let units = Units::parse(&output.to_str_lossy());
+
+        let mut record = self.record.lock();
+        let started = units
+            .started()
+            .into_iter()
+            .flat_map(|unit| [unit.clone(), file_name(unit)]);
+        record.started_units.extend(started);
+        record.barred_units.extend(units.barred().into_iter().cloned());
+        Ok(units)
     }
 
     /// A line for each of the first files that have changed since the last [`Steps::read_units`].
@@ -133,12 +72,11 @@ impl Steps<'_> {
     }
 
     fn service_failure(&self, host: &HostPlan, machine: &Machine, service: &str, message: String) -> Failure {
-        let rule = host
-            .services
-            .get(service)
-            .or_else(|| host.services.get(service.strip_suffix(".service")?));
+        let rule = host.service_rule(service);
         Failure {
-            file: rule.map(|pos| pos.file.to_string()),
+            file: rule
+                .map(|pos| pos.file.to_string())
+                .or_else(|| host.units.get(service).cloned()),
             line: rule.map(|pos| pos.line),
             output: self.journal(machine, service),
             ..Failure::new(message)
@@ -201,7 +139,12 @@ impl Steps<'_> {
         wait::poll(SETTLE_TIME, Duration::from_secs(1), look, is_final)
     }
 
-    /// The services that are unhealthy after an `event`, or that ran `before` it and no longer do.
+    pub(super) fn warn(&self, host: &HostPlan, text: &str) {
+        let name = HostName::new(&host.name).short();
+        self.record.lock().warnings.insert(format!("{name}: {text}"));
+    }
+
+    /// The services that are unhealthy after an `event`, or that ran `before` it and no longer do. Other lost units get a warning.
     pub(super) fn services_lost(
         &self,
         host: &HostPlan,
@@ -209,6 +152,8 @@ impl Steps<'_> {
         before: &Units,
         event: &str,
     ) -> Result<Vec<Failure>, TestError> {
+        let what = format!("is down after {event}");
+        let mut remarks = Vec::new();
         let look = || {
             let mut failures = self.unhealthy(host, machine)?;
             for failure in &mut failures {
@@ -216,44 +161,83 @@ impl Steps<'_> {
             }
             // The units of an unhealthy service would only repeat its failure.
             if failures.is_empty() {
-                let what = format!("is down after {event}");
-                let lost = self.read_units(machine)?.lost_since(before);
-                failures.extend(lost.iter().map(|unit| self.unit_failure(host, machine, unit, &what)));
+                remarks.clear();
+                for (unit, loss) in self.read_units(machine)?.lost_since(before, host) {
+                    match loss {
+                        Loss::Fault => failures.push(self.lost_unit(host, machine, unit, &what)),
+                        Loss::Remark => remarks.push(unit),
+                    }
+                }
             }
             Ok(failures)
         };
         let is_final =
             |result: &Result<Vec<Failure>, TestError>| !result.as_ref().is_ok_and(|failures| !failures.is_empty());
-        wait::poll(SETTLE_TIME, Duration::from_secs(1), look, is_final)
-    }
-}
+        let failures = wait::poll(SETTLE_TIME, Duration::from_secs(1), look, is_final)?;
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn units(lines: &[&str]) -> Units {
-        Units::parse(&lines.join("\n\n").replace(' ', "\n"))
+        for unit in remarks {
+            self.warn(host, &format!("{unit} {what}"));
+        }
+        Ok(failures)
     }
 
-    #[test]
-    fn only_daemons_must_stay() {
-        let before = units(&[
-            "Id=app ActiveState=active SubState=running InvocationID=1",
-            "Id=cache ActiveState=active SubState=running InvocationID=2",
-            "Id=hostnamed ActiveState=active SubState=running BusName=x",
-            "Id=backup ActiveState=active SubState=running TriggeredBy=backup.timer",
-            "Id=user@0.service ActiveState=active SubState=running",
-            "Id=broken ActiveState=failed",
-            "Id=setup ActiveState=active SubState=exited",
-        ]);
-        let after = units(&[
-            "Id=cache ActiveState=active SubState=running InvocationID=3",
-            "Id=broken ActiveState=failed",
-            "Id=setup ActiveState=failed",
-            "Id=ipmi ActiveState=failed",
-        ]);
-        assert_eq!(after.lost_since(&before), ["app", "setup"]);
-        assert_eq!(after.restarted_since(&before), ["cache"]);
+    fn lost_unit(&self, host: &HostPlan, machine: &Machine, unit: &str, what: &str) -> Failure {
+        let hint = format!(
+            "no rule names it; in services:, '{unit}' keeps it running, and '{unit} state=stopped' keeps it off"
+        );
+        Failure {
+            hint: host.service_rule(unit).is_none().then_some(hint),
+            ..self.unit_failure(host, machine, unit, what)
+        }
+    }
+
+    /// Asks systemd-analyze(1) about the boot and the units of the site. A unit in use that systemd rejects is a failure, and so is an
+    /// ordering cycle, for which it drops a job. All else that it says about those units gets a warning.
+    pub(super) fn rejected_units(&self, host: &HostPlan, machine: &Machine) -> Result<Vec<Failure>, TestError> {
+        let units = self.read_units(machine)?;
+        let in_use = units.own_in_use(host);
+        let of_files = host.units.keys().filter(|unit| !unit.contains("@."));
+        let own: BTreeSet<_> = in_use.iter().copied().chain(of_files).map(String::as_str).collect();
+
+        let words: Vec<_> = ["verify"].into_iter().chain(own.iter().copied()).collect();
+        let output = self
+            .lab
+            .host_script("verify the units", machine, &words, Input::Empty)?;
+        let (rejected, mut lines): (Vec<_>, Vec<_>) = last_lines(&output, usize::MAX)
+            .into_iter()
+            .partition(|line| line.starts_with(REJECTED));
+        let mut seen = BTreeSet::new();
+        lines.retain(|line| seen.insert(line.clone()));
+
+        let mut failures = Vec::new();
+        let cycle: Vec<_> = lines
+            .extract_if(.., |line| {
+                line.contains("ordering cycle") || line.contains("Found dependency on")
+            })
+            .collect();
+        if !cycle.is_empty() {
+            let unit = own.iter().find(|unit| cycle.iter().any(|line| line.contains(**unit)));
+            failures.push(Failure {
+                file: unit.and_then(|unit| host.units.get(*unit)).cloned(),
+                output: cycle.into_iter().take(JOURNAL_LINES).collect(),
+                ..Failure::new("the units have an ordering cycle, so systemd drops a job at each boot")
+            });
+        }
+
+        let is_about = |line: &str, unit: &str| line.contains(unit) || line.contains(&file_name(unit));
+        for unit in rejected.iter().filter_map(|line| line.strip_prefix(REJECTED)) {
+            let output: Vec<_> = lines.iter().filter(|line| is_about(line, unit)).cloned().collect();
+            if !output.is_empty() && in_use.iter().any(|used| *used == unit) {
+                lines.retain(|line| !output.contains(line));
+                failures.push(Failure {
+                    output,
+                    ..self.unit_failure(host, machine, unit, "is rejected by 'systemd-analyze verify'")
+                });
+            }
+        }
+        for line in lines.iter().filter(|line| own.iter().any(|unit| is_about(line, unit))) {
+            self.warn(host, line);
+        }
+        Ok(failures)
     }
 }

@@ -3,7 +3,7 @@
 //! No encrypted file is in it. Each is replaced by a *stand-in*, which the master of the lab encrypts for itself. Downloads are fetched
 //! here, because the lab has no network. A stand-in that is a script runs on the master of the lab, never on this machine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::path::{Path, PathBuf};
@@ -28,6 +28,8 @@ const CACHE_AGE: Duration = Duration::from_secs(30 * 86_400);
 pub(crate) struct Bundle {
     pub path: PathBuf,
     pub untested: Vec<String>,
+    /// The encrypted files whose stand-ins are random.
+    pub random_secrets: BTreeSet<String>,
     /// For each file of values that was made for the test, what messages say instead of its name.
     pub origins: Vec<(String, String)>,
 }
@@ -49,6 +51,8 @@ struct Writer<'a> {
     stand_ins: &'a Files,
     used_stand_ins: BTreeSet<BString>,
     stand_in_count: usize,
+    /// See [`secret_aliases`].
+    aliases: BTreeMap<BString, BString>,
     cache: PathBuf,
     observer: &'a dyn Observer,
     archive: tar::Builder<BufWriter<File>>,
@@ -73,12 +77,14 @@ impl Bundle {
             stand_ins: &present.files,
             used_stand_ins: BTreeSet::new(),
             stand_in_count: 0,
+            aliases: secret_aliases(&present.files),
             cache: cache.join("downloads"),
             observer,
             archive: tar::Builder::new(BufWriter::new(file)),
             bundle: Bundle {
                 path,
                 untested: Vec::new(),
+                random_secrets: BTreeSet::new(),
                 origins: tree.origins.clone(),
             },
         };
@@ -128,6 +134,34 @@ fn is_test(path: &[u8]) -> bool {
     let parts: Vec<_> = path.splitn_str(4, "/").collect();
     let position = if parts[0] == ROLES.as_bytes() { 2 } else { 0 };
     parts.get(position) == Some(&TESTS.as_bytes())
+}
+
+/// The path of a secret without its class: that is `values/CLASS/NAME` or `master_files/CLASS/NAME`. No host gets one from elsewhere.
+fn secret_name(path: &[u8]) -> Option<BString> {
+    match path.strip_suffix(ENCRYPTED)?.splitn_str(3, "/").collect::<Vec<_>>()[..] {
+        [top @ (b"values" | b"master_files"), .., name] => Some([top, name].concat().into()),
+        _ => None,
+    }
+}
+
+/// For each name of a secret, the first of the names that stand for the same secret. Two files have the same secret if they have the same
+/// name, as a password that two groups share, or if one is a copy of the other.
+fn secret_aliases(files: &Files) -> BTreeMap<BString, BString> {
+    let mut aliases = BTreeMap::<BString, BString>::new();
+    let mut by_content = BTreeMap::new();
+    for path in files.objects.keys() {
+        let Some(name) = secret_name(path) else { continue };
+        let own = aliases.entry(name.clone()).or_insert(name.clone()).clone();
+        let Ok(content) = files.content(path) else { continue };
+
+        let original = by_content.entry(*blake3::hash(&content).as_bytes()).or_insert(name);
+        let other = aliases[&*original].clone();
+        let first = own.clone().min(other.clone());
+        for alias in aliases.values_mut().filter(|alias| **alias == own || **alias == other) {
+            alias.clone_from(&first);
+        }
+    }
+    aliases
 }
 
 fn in_site(path: &[u8]) -> PathBuf {
@@ -219,20 +253,15 @@ impl Writer<'_> {
     }
 
     fn add_secret(&mut self, path: &BStr, plain: &[u8]) -> Result<(), TestError> {
-        // The path is `values/CLASS/NAME` or `master_files/CLASS/NAME`. No host gets an encrypted file from elsewhere.
-        let [top @ (b"values" | b"master_files"), .., name] = plain.splitn_str(3, "/").collect::<Vec<_>>()[..] else {
-            return Ok(());
-        };
+        let Some(name) = secret_name(path) else { return Ok(()) };
+        if let Some(stand_in) = self.find_stand_in(plain) {
+            return self.add_stand_in(path, &stand_in);
+        }
 
-        // The master makes one content from each distinct script. So a password that two groups have under one name stays the same.
-        let random = || {
-            StandIn::Generated(format!(
-                "# {}\nopenssl rand -hex 16\n",
-                blake3::hash(&[top, name].concat())
-            ))
-        };
-        let stand_in = self.find_stand_in(plain).unwrap_or_else(random);
-        self.add_stand_in(path, &stand_in)
+        // The master makes one content from each distinct script.
+        let seed = blake3::hash(self.aliases.get(&name).unwrap_or(&name));
+        self.bundle.random_secrets.insert(path.to_string());
+        self.add_stand_in(path, &StandIn::Generated(format!("# {seed}\nopenssl rand -hex 16\n")))
     }
 
     fn add_download(&mut self, path: &BStr, served: &[u8], mode: u32) -> Result<(), TestError> {

@@ -1,7 +1,7 @@
 //! The files of a directory, as `cfrun --from` would take them: without those that git ignores, which may be decrypted secrets, and with
 //! modes that do not depend on who has made the clone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -43,6 +43,19 @@ pub(crate) fn file_header(mode: u32, size: u64) -> tar::Header {
 
 pub(super) fn path_of(bytes: &[u8]) -> &Path {
     Path::new(std::ffi::OsStr::from_bytes(bytes))
+}
+
+/// A list of paths for a message. If it is long, directories take the place of their files.
+pub(crate) fn folded_paths(paths: impl IntoIterator<Item = impl ToString>) -> String {
+    const MAX_PATHS: usize = 20;
+    let mut paths: BTreeSet<_> = paths.into_iter().map(|path| path.to_string()).collect();
+    for depth in (2..10).rev() {
+        let cut = |path: &String| path.split_inclusive('/').take(depth).collect();
+        if paths.len() > MAX_PATHS {
+            paths = paths.iter().map(cut).collect();
+        }
+    }
+    Vec::from_iter(paths).join(", ")
 }
 
 /// The mode of a file or directory on the master.
@@ -108,6 +121,16 @@ impl Files {
     pub(super) fn content(&self, path: impl AsRef<[u8]>) -> Result<Vec<u8>, TestError> {
         let path = self.dir.join(path_of(path.as_ref()));
         fs::read(&path).map_err(TestError::io("read", &path))
+    }
+
+    /// Whether a file has an owner or group of its own, or relies on its group. A push of a master's working tree would keep these.
+    pub(super) fn has_own_access(&self, path: &Path) -> bool {
+        let owners = |path: &Path| path.symlink_metadata().map(|meta| (meta.uid(), meta.gid())).ok();
+        let mode = match self.get(path.as_os_str().as_bytes()) {
+            Some(Object::File { mode }) => *mode,
+            _ => return false,
+        };
+        mode & 0o044 == 0o040 || owners(&self.dir.join(path)) != owners(&self.dir)
     }
 
     /// All objects below a directory, each with its path below that directory and its whole path.

@@ -1,12 +1,16 @@
 //! The files of a site that a test leaves out, although their author may expect otherwise.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BString, ByteSlice};
 
 use super::files::{Object, path_of};
 use super::tree::{MASTER_FILES, STAND_INS, SiteTree, TESTS};
+use super::values::VALUES;
+use crate::error::TestError;
+use dsau_policy::data::{Layer, Precedence, Rank, Subgroups, Values};
 use dsau_policy::role_paths::ROLES;
+use dsau_site_check::HostSummary;
 
 const MAX_IGNORED: usize = 5;
 const LINK: &str = "the scripts behind a link to a directory are not run";
@@ -49,6 +53,49 @@ pub(super) fn idle_programs(tree: &SiteTree, directories: &BTreeSet<&String>) ->
     }
     lines.sort();
     lines
+}
+
+/// A line for the values of a host that a file of its tests replaces by others.
+pub(super) fn replaced_values(tree: &SiteTree, host: &str, summary: &HostSummary) -> Result<Vec<String>, TestError> {
+    // The site of a role has no values but those of its tests.
+    if tree.is_for_role {
+        return Ok(Vec::new());
+    }
+
+    let real = summary.context.values().leaves();
+    let is_within = |inner: &str, outer: &str| format!("{inner}.").starts_with(&format!("{outer}."));
+    let mut replaced = BTreeMap::<_, BTreeSet<_>>::new();
+    for dir in tree.test_directories(host) {
+        let file = format!("{dir}/{VALUES}");
+        if tree.files.get(&file).is_none() {
+            continue;
+        }
+        let layer = Layer::parse(&file, &tree.files.content(&file)?)?;
+        let subgroups = Subgroups::default();
+        let precedence = Precedence::new(tree.site.outline().site_rules(), &subgroups);
+        let values = Values::merge(vec![(Rank::Host, host.into(), layer.into())], precedence).unwrap_or_default();
+
+        let unset = values.unset().map(|(name, _)| (name.clone(), String::new()));
+        for (name, text) in values
+            .leaves()
+            .into_iter()
+            .map(|(name, text, _)| (name, text))
+            .chain(unset)
+        {
+            for (real_name, real_text, source) in &real {
+                if (is_within(real_name, &name) || is_within(&name, real_name)) && *real_text != text {
+                    replaced
+                        .entry((source, file.clone()))
+                        .or_default()
+                        .insert(real_name.as_str());
+                }
+            }
+        }
+    }
+    Ok(replaced
+        .into_iter()
+        .map(|((source, file), names)| format!("{source}: {file} replaces {}", Vec::from_iter(names).join(", ")))
+        .collect())
 }
 
 /// A line with the files that hosts or tests would use if git did not ignore them.

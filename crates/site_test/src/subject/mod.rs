@@ -7,7 +7,9 @@
 //! | `values` | merging the values of tests |
 //! | `tree` | a site with its hosts and its tests |
 //! | `role`, `commit` | the site of a role; the site of a commit |
+//! | `likeness` | whether two hosts get the same |
 //! | `selection` | which hosts are tried |
+//! | `ignored` | what a container leaves out, or does not act on |
 //! | `left_out` | the files that a test leaves out, although their author may expect otherwise |
 //! | `plan` | what a test needs to know about each of its hosts |
 //! | `bundle` | the copy of a site that enters a lab, with its stand-ins |
@@ -15,13 +17,15 @@
 mod bundle;
 mod commit;
 mod files;
+mod ignored;
 mod left_out;
+mod likeness;
 mod plan;
 mod role;
 mod selection;
 mod settings;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod tree;
 mod values;
 
@@ -29,10 +33,10 @@ use std::path::Path;
 
 pub(crate) use bundle::Bundle;
 pub(crate) use commit::check_out;
-pub(crate) use files::file_header;
-pub(crate) use plan::{HostPlan, Plan};
+pub(crate) use files::{file_header, folded_paths};
+pub(crate) use plan::{DEFAULT_IMAGE, HostPlan, Plan};
 pub use role::{Role, ShippedFiles};
-pub(crate) use selection::select;
+pub(crate) use selection::{Selection, select};
 pub use tree::SiteTree;
 
 pub enum Subject {

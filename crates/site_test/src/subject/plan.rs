@@ -4,18 +4,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bstr::{BString, ByteSlice};
 
-use super::left_out;
-use super::selection::{folded, kind_of, rule_text};
+use super::likeness::rule_text;
+use super::selection::{folded, kind_of};
 use super::tree::{PREPARE, STAND_INS, SiteTree, TESTS};
+use super::{ignored, left_out};
 use crate::error::TestError;
 use dsau_base::hosts::HostName;
 use dsau_policy::role_paths::ROLES;
-use dsau_policy::test_host::{MachineNeed, machine_need};
-use dsau_policy::{Pos, Section};
-use dsau_site_check::HostSummary;
+use dsau_policy::test_host::machine_need;
+use dsau_policy::{Pos, Section, actions_of};
+use dsau_site_check::{HostFile, HostSummary};
 
-/// Debian's current release. Podman knows where to find it.
-const DEFAULT_IMAGE: &str = "debian:stable";
+/// A release that the library of roles supports. Podman knows where to find it.
+pub(crate) const DEFAULT_IMAGE: &str = "debian:13";
 /// Of the hosts of one kind that others name, only this many are started. Three make a quorum.
 const MAX_NAMED: usize = 3;
 const DEFAULT_SCRIPT_SECONDS: u32 = 600;
@@ -34,6 +35,17 @@ pub(crate) struct HostPlan {
     pub(super) test_directories: Vec<String>,
     /// The first rule of each service.
     pub services: BTreeMap<String, Pos>,
+    /// The units that the site defines or extends, each with the file that does.
+    pub units: BTreeMap<String, String>,
+    /// The place of each rule that does something, with its class. That is `None` for a rule that a container leaves out.
+    pub rules: BTreeMap<String, Option<String>>,
+    pub files: Vec<HostFile>,
+    /// See [`HostSummary::possible_values`].
+    pub possible_values: Vec<(String, BString)>,
+    /// The encrypted files that it gets, as golden files or as values.
+    pub secrets: BTreeSet<String>,
+    /// The account to which the master logs in; `None` if no login is needed.
+    pub login: Option<String>,
 }
 
 pub(crate) struct Plan {
@@ -139,7 +151,7 @@ impl Plan {
         };
 
         let mut summaries = plan.with_named_hosts(tree, chosen);
-        let mut machine_rules = BTreeSet::new();
+        let mut left_out = BTreeSet::new();
         for name in tree.hosts() {
             let Some((summary, named)) = summaries.remove(&name) else {
                 continue;
@@ -147,7 +159,8 @@ impl Plan {
             plan.ids.extend(ids_in(&summary));
             plan.sources
                 .extend(summary.files.iter().map(|file| file.source.clone()));
-            machine_rules.extend(machine_needs(&summary));
+            left_out.extend(ignored::by_container(tree, &summary));
+            left_out.extend(left_out::replaced_values(tree, &name, &summary)?);
 
             let wave = plan
                 .hosts
@@ -158,7 +171,7 @@ impl Plan {
                 .unwrap_or_default();
             plan.hosts.push(HostPlan {
                 named,
-                ..HostPlan::new(tree, name, wave, &summary, image)?
+                ..HostPlan::new(tree, name, wave, summary, image)?
             });
         }
 
@@ -168,11 +181,11 @@ impl Plan {
         }
         plan.preparation = preparation.finalize().to_string();
 
-        plan.untested.extend(
-            machine_rules
-                .into_iter()
-                .map(|(place, need)| format!("{place}: {need}")),
-        );
+        plan.untested.extend(left_out);
+        if tree.settings.skips_login {
+            plan.untested
+                .push("logins with ssh: cftest.toml has login = false".into());
+        }
         if tree.site.outline().asks_for_addresses() && tree.settings.addresses.is_empty() {
             plan.untested.push(format!(
                 "classes that go by address: the hosts have other addresses, unless {TESTS}/cftest.toml names theirs"
@@ -227,43 +240,13 @@ impl Plan {
         self.hosts.iter().find(|host| host.name == name)
     }
 
-    /// Says which hosts were left out because a tested one is of their kind.
-    pub fn note_represented(&mut self, represented: &BTreeMap<String, Vec<String>>) {
-        for (first, others) in represented {
-            let absent: Vec<_> = others
-                .iter()
-                .filter(|other| self.host(other).is_none())
-                .cloned()
-                .collect();
-            if !absent.is_empty() {
-                let first = HostName::new(first).short();
-                self.untested
-                    .push(format!("{}: of their kind, only {first} was tried", folded(&absent)));
-            }
+    /// Has no script run on a host.
+    pub fn drop_scripts(&mut self, name: &str) {
+        for host in self.hosts.iter_mut().filter(|host| host.name == name) {
+            host.prepare_scripts.clear();
+            host.use_scripts.clear();
         }
     }
-}
-
-/// The places that need a real machine.
-fn machine_needs(summary: &HostSummary) -> Vec<(String, MachineNeed)> {
-    let mut needs: Vec<_> = summary
-        .rules
-        .iter()
-        .filter_map(|rule| {
-            Some((
-                format!("{}:{}", rule.pos.file, rule.pos.line),
-                machine_need(rule, &summary.context)?,
-            ))
-        })
-        .collect();
-    if summary
-        .files
-        .iter()
-        .any(|file| file.destination.starts_with("/etc/cmcluster"))
-    {
-        needs.push(("the files in /etc/cmcluster".into(), MachineNeed::Cluster));
-    }
-    needs
 }
 
 fn tests_archive(tree: &SiteTree) -> Result<Vec<u8>, TestError> {
@@ -286,11 +269,18 @@ fn tests_archive(tree: &SiteTree) -> Result<Vec<u8>, TestError> {
 }
 
 impl HostPlan {
+    /// The place of the first rule for a service or unit.
+    pub fn service_rule(&self, unit: &str) -> Option<&Pos> {
+        self.services
+            .get(unit)
+            .or_else(|| self.services.get(unit.strip_suffix(".service")?))
+    }
+
     fn new(
         tree: &SiteTree,
         name: String,
         wave: usize,
-        summary: &HostSummary,
+        summary: HostSummary,
         image: Option<&str>,
     ) -> Result<Self, TestError> {
         let test_directories = tree.test_directories(&name);
@@ -307,7 +297,39 @@ impl HostPlan {
             let service = summary.context.expand(rule.promiser.as_bstr()).to_string();
             services.entry(service).or_insert_with(|| rule.pos.clone());
         }
+
+        let mut rules = BTreeMap::new();
+        for rule in &summary.rules {
+            let is_late = [Section::Alerts, Section::Releases, Section::Services].contains(&rule.section);
+            if is_late || !actions_of(rule.section).is_empty() {
+                let is_possible = machine_need(rule, &summary.context).is_none();
+                let class = is_possible.then(|| rule.class.text().to_string());
+                rules.insert(format!("{}:{}", rule.pos.file, rule.pos.line), class);
+            }
+        }
+
+        let unit_of = |file: &HostFile| {
+            let unit = ignored::unit_of(file.destination.as_os_str().as_encoded_bytes())?;
+            Some((unit, file.source.to_string()))
+        };
+        let of_values = summary
+            .context
+            .values()
+            .leaves()
+            .into_iter()
+            .map(|(.., file)| file.to_string());
+        let of_files = summary.files.iter().map(|file| file.source.to_string());
+        let user = tree.listing(&name).and_then(|listed| listed.ssh_user.clone());
         Ok(HostPlan {
+            units: summary.files.iter().filter_map(unit_of).collect(),
+            secrets: of_values
+                .chain(of_files)
+                .filter(|file| file.ends_with(".age"))
+                .collect(),
+            login: (!tree.settings.skips_login).then(|| user.unwrap_or("root".into())),
+            files: summary.files,
+            possible_values: summary.possible_values,
+            rules,
             image: image_of(tree, &name, image)?,
             name,
             wave,

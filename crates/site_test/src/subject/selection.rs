@@ -1,31 +1,116 @@
 //! Which hosts are tried.
+//!
+//! Hosts are of one *kind* if they have the same roles, tests, image and route. A kind has a *variant* for each set of hosts that get
+//! the same. One host of each variant is tried, up to a limit for each kind.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bstr::{BString, ByteSlice};
 
-use super::files::Object;
+use super::files::{Object, folded_paths, path_of};
+use super::likeness::{Fingerprint, HostNames, Part, parts};
 use super::tree::{MASTER_FILES, SiteTree};
 use crate::error::TestError;
-use dsau_base::hosts::{GroupName, GroupText, Host, ListError, ListSources, expand_with, fold};
+use dsau_base::hosts::{GroupName, GroupText, Host, HostName, ListError, ListSources, expand_with, fold};
 use dsau_base::text::did_you_mean;
 use dsau_master::names::find_listed;
 use dsau_policy::role_paths::ROLES;
-use dsau_policy::{Context, Rule};
 use dsau_site_check::HostSummary;
 
-/// A change of one of these files or directories concerns every host.
-const COMMON: [&str; 4] = [
-    "inputs/cfagent.conf",
-    "inputs/cfservd.conf",
-    "inputs/update.conf",
-    "modules/",
-];
+/// Of one kind, only this many variants are tried.
+const MAX_VARIANTS: usize = 4;
+/// The test makes its own versions of these files.
+const REPLACED: [&str; 2] = ["inputs/cfrun.hosts", "recipients"];
+
+/// Hosts that get the same, and with `--since` also got the same before.
+struct Variant {
+    /// In the order of `cfrun.hosts`.
+    hosts: Vec<String>,
+    fingerprint: Fingerprint,
+    /// The source and name of each part of the first host.
+    parts: BTreeSet<(String, String)>,
+    /// With `--since`: the files of the site from which something else reaches it than before.
+    changed: BTreeSet<String>,
+}
+
+impl Variant {
+    /// The files from which it gets something that none of the `tried` variants gets.
+    fn untried_files(&self, tried: &[&Variant]) -> BTreeSet<&String> {
+        let parts = self
+            .parts
+            .iter()
+            .filter(|part| !tried.iter().any(|other| other.parts.contains(*part)));
+        let changed = self
+            .changed
+            .iter()
+            .filter(|file| !tried.iter().any(|other| other.changed.contains(*file)));
+        parts.map(|(file, _)| file).chain(changed).collect()
+    }
+}
 
 pub(crate) struct Selection {
     pub hosts: Vec<String>,
-    /// For each chosen host, the others that it stands for.
-    pub represented: BTreeMap<String, Vec<String>>,
+    /// The master is tried only for rules that no other host has. The scripts of the site are not meant for it.
+    pub is_master_extra: bool,
+    variants: Vec<Variant>,
+    /// The changed files that no test can try.
+    replaced: Vec<String>,
+}
+
+impl Selection {
+    /// Says which hosts and files are left out if those hosts are tried for which `is_tried` holds.
+    pub fn untested(&self, tree: &SiteTree, is_tried: &dyn Fn(&str) -> bool) -> Vec<String> {
+        let tried: Vec<_> = self
+            .variants
+            .iter()
+            .filter(|variant| variant.hosts.iter().any(|host| is_tried(host)))
+            .collect();
+
+        let mut lines = self.replaced.clone();
+        let mut different_hosts = Vec::new();
+        let mut files = BTreeSet::new();
+        for variant in &self.variants {
+            let (present, absent): (Vec<_>, Vec<_>) = variant.hosts.iter().cloned().partition(|host| is_tried(host));
+            let untried = variant.untried_files(&tried);
+            match present.first() {
+                _ if absent.is_empty() => {}
+                Some(first) => {
+                    let first = HostName::new(first).short();
+                    lines.push(format!("{}: of their kind, only {first} was tried", folded(&absent)));
+                }
+                None if absent == [tree.master.as_str()] && tree.is_for_role => {}
+                None if absent == [tree.master.as_str()] && untried.is_empty() => {
+                    let all = variant.parts.iter().map(|(file, _)| file);
+                    let shared =
+                        folded_paths(all.filter(|file| variant.changed.is_empty() || variant.changed.contains(*file)));
+                    let what = if shared.is_empty() { "its files" } else { &shared };
+                    lines.push(format!(
+                        "the master {}: only other hosts have tried {what}",
+                        tree.master
+                    ));
+                }
+                None => {
+                    different_hosts.extend(absent);
+                    files.extend(untried);
+                }
+            }
+        }
+
+        if !different_hosts.is_empty() {
+            let hosts = folded(&different_hosts);
+            lines.push(format!(
+                "{hosts}: no host that gets the same was tried; name them to try them"
+            ));
+        }
+        if !files.is_empty() {
+            lines.push(format!(
+                "{}: no tried host gets what others get from there",
+                folded_paths(files)
+            ));
+        }
+        lines
+    }
 }
 
 /// Host names, shortened to ranges.
@@ -68,7 +153,7 @@ fn named_hosts(tree: &SiteTree, words: &[String]) -> Result<Vec<String>, TestErr
 
     let find = |host: &Host| {
         find_listed(&host.name, &all).cloned().ok_or_else(|| {
-            let names = all.iter().map(|name| dsau_base::hosts::HostName::new(name).short());
+            let names = all.iter().map(|name| HostName::new(name).short());
             let hint = if tree.site.outline().groups().contains(&host.name) {
                 Some(format!("for the group, write @{}", host.name))
             } else {
@@ -78,18 +163,6 @@ fn named_hosts(tree: &SiteTree, words: &[String]) -> Result<Vec<String>, TestErr
         })
     };
     named.iter().map(find).collect()
-}
-
-/// A rule without its position, and with its variables filled in.
-pub(super) fn rule_text(rule: &Rule, context: &Context) -> BString {
-    let mut text = BString::from(format!("{} {} ", rule.section.name(), rule.class.text()));
-    text.extend(context.expand(rule.promiser.as_bstr()).iter());
-    for attr in &rule.attrs.0 {
-        text.extend(format!(" {}=", attr.name).bytes());
-        text.extend(context.expand(attr.value.as_bstr()).iter());
-    }
-    text.extend(format!(" {:?}", rule.body).bytes());
-    text
 }
 
 /// Compares two states of a site.
@@ -122,33 +195,47 @@ impl<'t> Comparison<'t> {
         }
     }
 
-    /// What differs for a host, in words that are the same for hosts with the same differences.
-    fn differences(&self, host: &str) -> BTreeSet<BString> {
+    /// The earlier parts of a host, and the files from which it gets something else now. `after` is its present state.
+    fn differences(
+        &self,
+        host: &str,
+        after: (&HostSummary, &[Part]),
+        names: &HostNames,
+    ) -> (Vec<Part>, BTreeSet<String>) {
         if !self.earlier_hosts.iter().any(|earlier| earlier == host) {
-            return ["the host is new".into()].into();
+            return (Vec::new(), [REPLACED[0].into()].into());
         }
 
+        let (summary, present_parts) = after;
         let before = self.earlier.site.summary(host);
-        let after = self.present.site.summary(host);
-        let copied = before
+        let sources: BTreeSet<_> = before
             .files
             .iter()
-            .chain(&after.files)
-            .filter(|file| file.rendered.is_none());
-        let sources: BTreeSet<_> = copied.map(|file| &file.source).collect();
+            .chain(&summary.files)
+            .map(|file| &file.source)
+            .collect();
         let test_directories = self.present.test_directories(host);
         let concerns_host = |path: &&BString| {
             sources.contains(path)
                 || self.may_read(host, path)
                 || test_directories.iter().any(|dir| self.present.is_in_tests(dir, path))
         };
-        let mut differences: BTreeSet<_> = self.changed.iter().filter(concerns_host).cloned().collect();
+        let mut changed: BTreeSet<_> = self
+            .changed
+            .iter()
+            .filter(concerns_host)
+            .map(ToString::to_string)
+            .collect();
 
-        let before = parts(&before);
-        let after = parts(&after);
-        let names = before.keys().chain(after.keys());
-        differences.extend(names.filter(|name| before.get(*name) != after.get(*name)).cloned());
-        differences
+        let earlier_parts = parts(self.earlier, host, &before, names);
+        let sets = [&earlier_parts[..], present_parts].map(BTreeSet::from_iter);
+        changed.extend(sets[0].symmetric_difference(&sets[1]).map(|part| part.source.clone()));
+        if changed.is_empty() && earlier_parts != present_parts {
+            // The order of the rules has changed.
+            let moved = earlier_parts.iter().zip(present_parts).find(|(one, two)| one != two);
+            changed.insert(moved.map_or("inputs".into(), |(_, part)| part.source.clone()));
+        }
+        (earlier_parts, changed)
     }
 
     /// Whether a host may read a file that its summary lacks. Roles and golden files have parts for classes that only the host knows.
@@ -157,67 +244,148 @@ impl<'t> Comparison<'t> {
         if is_in(MASTER_FILES) || (is_in(ROLES) && !path.ends_with(b"README.md")) {
             return self.present.may_get(host, path) && self.earlier.may_get(host, path);
         }
-        COMMON.iter().any(|place| path.starts_with(place.as_bytes()))
+        let is_imported = |tree: &SiteTree| path != b"inputs/cfagent.conf" && tree.site.is_main_policy(path_of(path));
+        let is_compared = path == REPLACED[0].as_bytes() || is_imported(self.present) || is_imported(self.earlier);
+        is_in("modules") || (is_in("inputs") && !is_compared)
+    }
+
+    /// A line for each changed file whose content does not enter a lab.
+    fn replaced(&self) -> Vec<String> {
+        self.changed
+            .iter()
+            .filter(|path| path.ends_with(b".age") || REPLACED.iter().any(|name| name == path))
+            .map(|path| format!("{path}: it has changed, but the test uses its own version"))
+            .collect()
     }
 }
 
-/// The text of each rule and file of a host, by its name. A file that is not rendered has the path of its source as its text.
-fn parts(summary: &HostSummary) -> BTreeMap<BString, BString> {
-    let mut parts = BTreeMap::<BString, BString>::new();
-    for rule in &summary.rules {
-        let name = format!("{} {}", rule.section.name(), rule.promiser);
-        let text = rule_text(rule, &summary.context);
-        parts.entry(name.into()).or_default().extend_from_slice(&text);
-    }
-    for file in &summary.files {
-        let name = file.destination.to_string_lossy();
-        let text = file.rendered.as_ref().unwrap_or(&file.source);
-        parts.entry(name.as_ref().into()).or_default().extend_from_slice(text);
-    }
-    parts
-}
-
-/// The hosts that `words` name, or without words one of each kind. With an `earlier` state of the site, only hosts for which something
-/// differs are taken.
-pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTree>) -> Result<Selection, TestError> {
-    let mut selection = Selection {
-        hosts: Vec::new(),
-        represented: BTreeMap::new(),
+/// The variants of each kind. With a `comparison`, hosts for which nothing differs are left out.
+fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Variant>> {
+    // The check of a site has found the hosts that differ in nothing but their names, so only one of them is read.
+    let numbers = |tree: &SiteTree| {
+        let kinds = tree.site.kinds().iter().enumerate();
+        BTreeMap::from_iter(kinds.flat_map(|(number, hosts)| hosts.iter().map(move |host| (host.clone(), number))))
     };
-    if !words.is_empty() {
-        selection.hosts = named_hosts(tree, words)?;
-        return Ok(selection);
+    let present = numbers(tree);
+    let earlier = comparison
+        .map(|comparison| numbers(comparison.earlier))
+        .unwrap_or_default();
+    let mut twins = BTreeMap::<_, Vec<_>>::new();
+    for (position, host) in tree.hosts().into_iter().enumerate() {
+        let options = |tree: &SiteTree| tree.listing(&host).map(|listed| listed.options.clone());
+        let options = [
+            options(tree),
+            comparison.and_then(|comparison| options(comparison.earlier)),
+        ];
+        let key = (kind_of(tree, &host), present.get(&host), earlier.get(&host), options);
+        twins.entry(key).or_default().push((position, host));
     }
+    let mut twins = Vec::from_iter(twins.into_values());
+    twins.sort();
 
-    // The master is a host like the others only if the site gives it something of its own.
-    let mut candidates = tree.hosts();
-    if candidates.len() > 1 {
-        candidates
-            .retain(|host| *host != tree.master || tree.has_own_files(host) || !tree.site.groups_of(host).is_empty());
-    }
-
-    let comparison = earlier.map(|earlier| Comparison::new(earlier, tree));
-    let mut first_of_kind = BTreeMap::new();
-    for host in candidates {
-        let differences = comparison.as_ref().map(|comparison| comparison.differences(&host));
-        if differences.as_ref().is_some_and(BTreeSet::is_empty) {
+    let names = HostNames::of(tree);
+    let mut kinds = BTreeMap::<_, Vec<Variant>>::new();
+    for hosts in twins {
+        let hosts: Vec<_> = hosts.into_iter().map(|(_, host)| host).collect();
+        let host = &hosts[0];
+        let summary = tree.site.summary(host);
+        let parts = parts(tree, host, &summary, &names);
+        let (mut history, changed) = comparison
+            .map(|comparison| comparison.differences(host, (&summary, &parts), &names))
+            .unwrap_or_default();
+        if comparison.is_some() && changed.is_empty() {
             continue;
         }
 
-        let first: &String = first_of_kind
-            .entry((kind_of(tree, &host), differences))
-            .or_insert_with(|| host.clone());
-        if *first == host {
-            selection.hosts.push(host);
-        } else {
-            selection.represented.entry(first.clone()).or_default().push(host);
+        history.extend(changed.iter().map(|file| Part {
+            source: file.clone(),
+            name: file.clone(),
+            text: BString::default(),
+        }));
+        let fingerprint = Fingerprint::of(host, parts.iter().chain(&history), &names);
+        let variants = kinds.entry(kind_of(tree, host)).or_default();
+        match variants
+            .iter_mut()
+            .find(|other| other.fingerprint.is_alike(&fingerprint))
+        {
+            Some(variant) => variant.hosts.extend(hosts),
+            None => variants.push(Variant {
+                parts: parts.into_iter().map(|part| (part.source, part.name)).collect(),
+                hosts,
+                fingerprint,
+                changed,
+            }),
         }
     }
-    Ok(selection)
+    kinds.into_values().collect()
 }
 
-/// Hosts are of one kind if they have the same roles, tests and image. On a site without roles, the groups take their place. The master
-/// is a kind of its own.
+/// Up to the limit, takes the variant whose untried files have changed, and then the one whose untried files concern the most hosts.
+fn choose(variants: &[Variant]) -> Vec<&Variant> {
+    let mut hosts_of_file = BTreeMap::<_, usize>::new();
+    for variant in variants {
+        for file in variant.untried_files(&[]) {
+            *hosts_of_file.entry(file).or_default() += variant.hosts.len();
+        }
+    }
+
+    let mut rest: Vec<_> = variants.iter().collect();
+    let mut chosen = Vec::new();
+    while chosen.len() < MAX_VARIANTS {
+        let gain = |variant: &Variant| {
+            let files = variant.untried_files(&chosen);
+            let weight = |file: &&String| hosts_of_file[file];
+            let changed = files.iter().filter(|file| variant.changed.contains(**file));
+            (
+                changed.map(weight).sum::<usize>(),
+                files.iter().map(weight).sum::<usize>(),
+            )
+        };
+        let Some(best) = (0..rest.len()).min_by_key(|index| Reverse(gain(rest[*index]))) else {
+            break;
+        };
+        chosen.push(rest.remove(best));
+    }
+    chosen
+}
+
+/// The hosts that `words` name, or without words one of each variant. With an `earlier` state of the site, only hosts for which
+/// something differs are taken.
+pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTree>) -> Result<Selection, TestError> {
+    let comparison = earlier.map(|earlier| Comparison::new(earlier, tree));
+    let kinds = variants(tree, comparison.as_ref());
+
+    let mut is_master_extra = false;
+    let hosts = if words.is_empty() {
+        // The master is a host like the others if the site names it. Otherwise it is tried only for what no other host gets.
+        let master = &tree.master;
+        let is_ordinary =
+            tree.hosts().len() == 1 || tree.has_own_files(master) || !tree.site.groups_of(master).is_empty();
+        let (extra, mut chosen): (Vec<_>, Vec<_>) = kinds
+            .iter()
+            .flat_map(|variants| choose(variants))
+            .partition(|variant| variant.hosts[0] == *master && !is_ordinary);
+        is_master_extra = !tree.is_for_role && extra.iter().any(|variant| !variant.untried_files(&chosen).is_empty());
+        if is_master_extra {
+            chosen.extend(extra);
+        }
+
+        let mut hosts = tree.hosts();
+        hosts.retain(|host| chosen.iter().any(|variant| variant.hosts[0] == *host));
+        hosts
+    } else {
+        named_hosts(tree, words)?
+    };
+
+    Ok(Selection {
+        variants: kinds.into_iter().flatten().collect(),
+        replaced: comparison.map(|comparison| comparison.replaced()).unwrap_or_default(),
+        hosts,
+        is_master_extra,
+    })
+}
+
+/// On a site without roles, the groups take their place. The master is a kind of its own.
 pub(super) fn kind_of(tree: &SiteTree, host: &str) -> impl Ord + use<> {
     let groups = if tree.site.outline().roles().is_empty() {
         tree.site.groups_of(host)
@@ -231,5 +399,11 @@ pub(super) fn kind_of(tree: &SiteTree, host: &str) -> impl Ord + use<> {
         .filter(|(name, _)| tree.is_name_of(name, host))
         .map(|(_, image)| image.clone())
         .collect();
-    (groups, tree.test_directories(host), images, host == tree.master)
+    (
+        groups,
+        tree.test_directories(host),
+        images,
+        tree.is_linked(host),
+        host == tree.master,
+    )
 }

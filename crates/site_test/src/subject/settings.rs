@@ -20,6 +20,10 @@ pub(crate) struct Settings {
     pub images: BTreeMap<String, String>,
     /// By the name of a host.
     pub addresses: BTreeMap<String, Ipv4Addr>,
+    /// The groups and hosts that have the route ssh.
+    pub route_ssh: Vec<String>,
+    /// `login = false`: nobody need be able to log in with ssh.
+    pub skips_login: bool,
     /// User and group IDs besides those that rules name.
     pub ids: BTreeSet<u32>,
     /// The seconds that a script may take.
@@ -38,8 +42,8 @@ pub(super) enum Place {
 impl Place {
     fn keys(self) -> &'static [&'static str] {
         match self {
-            Place::Site => &["image", "images", "addresses", "ids", "timeout"],
-            Place::Case => &["roles", "ids", "timeout"],
+            Place::Site => &["image", "images", "addresses", "route_ssh", "login", "ids", "timeout"],
+            Place::Case => &["roles", "login", "ids", "timeout"],
         }
     }
 }
@@ -99,6 +103,8 @@ impl Settings {
                     let address = |node: &Node<'_>| text(node)?.parse().ok();
                     settings.addresses = table(node, address).ok_or_else(|| wrong("a table of IPv4 addresses"))?;
                 }
+                "route_ssh" => settings.route_ssh = list(node, text).ok_or_else(|| wrong("a list of names"))?,
+                "login" => settings.skips_login = !node.get_ref().as_bool().ok_or_else(|| wrong("true or false"))?,
                 "ids" => settings.ids = list(node, number).ok_or_else(|| wrong("a list of numbers"))?,
                 "roles" => settings.roles = list(node, text).ok_or_else(|| wrong("a list of names"))?,
                 _ => {
@@ -117,12 +123,14 @@ mod tests {
 
     #[test]
     fn each_key_is_read() {
-        let toml =
-            "image = 'debian:12'\nids = [70_001]\ntimeout = 9\nimages.db = 'debian:13'\naddresses.db = '192.0.2.7'";
+        let toml = "image = 'debian:12'\nids = [70_001]\ntimeout = 9\nimages.db = 'debian:13'\naddresses.db = '192.0.2.7'\n\
+             route_ssh = ['db']\nlogin = false";
         let expected = Settings {
             image: Some("debian:12".into()),
             images: [("db".into(), "debian:13".into())].into(),
             addresses: [("db".into(), Ipv4Addr::new(192, 0, 2, 7))].into(),
+            route_ssh: vec!["db".into()],
+            skips_login: true,
             ids: [70_001].into(),
             timeout: Some(9),
             roles: Vec::new(),

@@ -26,7 +26,7 @@ copy: /var/opt/dsau/cfengine_master/master_files dest=/ server=$(policyhost) cla
 ";
 
 /// A site whose balancer names the members of `web`, and whose web servers name `db` in a value.
-fn site(more: &[(&str, &str)]) -> TempDir {
+pub(crate) fn site(more: &[(&str, &str)]) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let files = [
         ("inputs/cfagent.conf", POLICY),
@@ -49,11 +49,11 @@ fn site(more: &[(&str, &str)]) -> TempDir {
     dir
 }
 
-fn read(dir: &TempDir) -> SiteTree {
+pub(crate) fn read(dir: &TempDir) -> SiteTree {
     SiteTree::read(dir.path()).unwrap()
 }
 
-fn plan(tree: &SiteTree, host: &str) -> Plan {
+pub(crate) fn plan(tree: &SiteTree, host: &str) -> Plan {
     Plan::new(tree, &[host.into()], None).unwrap()
 }
 
@@ -88,13 +88,210 @@ fn stand_in<'m>(members: &'m BTreeMap<String, String>, target: &str) -> &'m str 
     members.range(content..).next().unwrap().1
 }
 
+fn untested(tree: &SiteTree, selection: &Selection) -> Vec<String> {
+    selection.untested(tree, &|host| selection.hosts.iter().any(|tried| tried == host))
+}
+
+/// The web servers and the master, as far as they are tried.
+fn tried(files: &[(&str, &str)], earlier: Option<&[(&str, &str)]>) -> (Vec<String>, String) {
+    let dir = site(files);
+    let earlier_dir = earlier.map(site);
+    let tree = read(&dir);
+    let selection = select(&tree, &[], earlier_dir.as_ref().map(read).as_ref()).unwrap();
+    let lines = untested(&tree, &selection).join("\n");
+    let mut hosts = selection.hosts;
+    hosts.retain(|host| host.starts_with("web") || host == "master");
+    (hosts, lines)
+}
+
+#[test]
+fn hosts_are_alike_only_if_they_get_the_same() {
+    let policy = |more: &str| format!("{POLICY}classes: prod = ( web4 web5 )\n{more}");
+    for (more, path, text, expected) in [
+        ("", "README.md", "", &["web1"][..]),
+        ("", "values/prod.toml", "web.url = 'other'", &["web1", "web4"]),
+        ("", "values/prod.toml", "unused = 1", &["web1", "web4"]),
+        ("", "values/prod.toml", "web.url = 'postgres://db:5432/shop'", &["web1"]),
+        ("", "master_files/prod/etc/motd", "text", &["web1", "web4"]),
+        ("", "master_files/web3/etc/motd", "text", &["web1", "web3"]),
+        (
+            "",
+            "roles/web/files/etc/name.cftemplate",
+            "{{host}}.pem {{#each members.web}}{{host}} {{/each}}",
+            &["web1"],
+        ),
+        (
+            "",
+            "roles/web/files/etc/name.cftemplate",
+            "{{#if (eq host \"web2\")}}primary{{/if}}",
+            &["web1", "web2"],
+        ),
+        (
+            "",
+            "roles/web/files/etc/name.cftemplate",
+            "{{#if solaris}}{{#if prod}}x{{/if}}{{/if}}",
+            &["web1", "web4"],
+        ),
+        (
+            "",
+            "inputs/cfrun.hosts",
+            "db\nweb1\nweb2 -Dx\nweb3\nweb4\nweb5\nlb\n",
+            &["web1", "web2"],
+        ),
+        (
+            "",
+            "inputs/update.conf",
+            "shellcommands: web3:: \"/bin/true\"",
+            &["web1", "web3"],
+        ),
+        ("directories: web:: /srv/$(host)", "README.md", "", &["web1"]),
+        (
+            "shellcommands: prod.Hr03:: \"/bin/true\"",
+            "README.md",
+            "",
+            &["web1", "web4"],
+        ),
+        (
+            "control: prod:: EditFileSize = ( 1 )",
+            "README.md",
+            "",
+            &["web1", "web4"],
+        ),
+        (
+            "import: prod.solaris:: cf.more",
+            "inputs/cf.more",
+            "directories: /srv/a",
+            &["web1", "web4"],
+        ),
+        ("directories: master:: /srv/a", "README.md", "", &["web1", "master"]),
+    ] {
+        let (hosts, _) = tried(&[("inputs/cfagent.conf", &policy(more)), (path, text)], None);
+        assert_eq!(hosts, expected, "{more} {path}: {text}");
+    }
+}
+
+#[test]
+fn own_names_and_addresses_make_no_difference() {
+    let values: Vec<_> = (1..=5)
+        .map(|number| {
+            (
+                format!("values/web{number}.toml"),
+                format!("name = 'web{number}-data'\nip = '192.0.2.{number}'"),
+            )
+        })
+        .collect();
+    let addresses: Vec<_> = (1..=5)
+        .map(|number| format!("addresses.web{number} = '192.0.2.{number}'"))
+        .collect();
+    let addresses = addresses.join("\n");
+    let mut files: Vec<_> = values
+        .iter()
+        .map(|(path, text)| (path.as_str(), text.as_str()))
+        .collect();
+    files.push(("tests/cftest.toml", &addresses));
+    assert_eq!(tried(&files, None).0, ["web1"]);
+
+    files.push(("values/web3.toml", "name = 'web2-data'\nip = '192.0.2.3'"));
+    assert_eq!(tried(&files, None).0, ["web1", "web3"]);
+}
+
+#[test]
+fn limit_prefers_changes_and_names_untried_files() {
+    let before = [
+        ("values/web1.toml", "a = 1"),
+        ("values/web2.toml", "a = 2"),
+        ("values/web3.toml", "a = 3"),
+        ("values/web4.toml", "a = 4"),
+        ("values/web5.toml", "a = 5"),
+    ];
+    let (hosts, lines) = tried(&before, None);
+    assert_eq!(hosts, ["web1", "web2", "web3", "web4"]);
+    assert!(lines.contains("\nvalues/web5.toml: no tried host"), "{lines}");
+    assert!(
+        lines.contains("the master master: only other hosts have tried inputs/cfagent.conf"),
+        "{lines}"
+    );
+
+    let after = [
+        &before[..],
+        &[("values/web5.toml", "a = 6"), ("roles/web/files/etc/new", "")],
+    ]
+    .concat();
+    let (hosts, lines) = tried(&after, Some(&before));
+    assert_eq!(hosts, ["web1", "web2", "web3", "web5"]);
+    assert!(lines.contains("values/web4.toml: no tried host"), "{lines}");
+}
+
+#[test]
+fn since_compares_contents_settings_and_order() {
+    let policy = |more: &str| format!("{POLICY}{more}");
+    let rules = "shellcommands: web2:: \"/bin/a\" \"/bin/b\"\ncontrol: web3.solaris:: x = ( 1 )\n";
+    for (changed, expected) in [
+        (format!("# A comment.\n{rules}"), &[][..]),
+        (
+            rules.replace("\"/bin/a\" \"/bin/b\"", "\"/bin/b\" \"/bin/a\""),
+            &["web2"],
+        ),
+        (rules.replace('1', "2"), &["web3"]),
+    ] {
+        let earlier = [
+            ("inputs/cfagent.conf", "import: cf.main"),
+            ("inputs/cf.main", &policy(rules)),
+        ];
+        let (hosts, _) = tried(&[earlier[0], ("inputs/cf.main", &policy(&changed))], Some(&earlier));
+        assert_eq!(hosts, expected, "{changed}");
+    }
+
+    let earlier = [
+        ("values/web1.toml", "web.url = 'a'"),
+        ("values/web2.toml", "web.url = 'a'"),
+    ];
+    let present = [
+        ("values/web1.toml", "web.url = 'b'"),
+        ("values/web2.toml", "web.url = 'c'"),
+    ];
+    assert_eq!(tried(&present, Some(&earlier)).0, ["web1", "web2"]);
+
+    let (hosts, lines) = tried(&[("values/db/key.age", "new")], Some(&[("values/db/key.age", "old")]));
+    assert!(
+        hosts.is_empty() && lines.starts_with("values/db/key.age: it has changed"),
+        "{lines}"
+    );
+}
+
+#[test]
+fn what_a_test_replaces_or_ignores_is_listed() {
+    let dir = site(&[
+        (
+            "roles/database/role.cf",
+            "editfiles: { /etc/fstab AppendIfNoSuchLine \"x\" }",
+        ),
+        ("roles/database/files/etc/network/interfaces", ""),
+        (
+            "roles/database/files/etc/systemd/system/a.service.d/b.conf",
+            "[Service]\nIPAddressDeny=any\nUser=a",
+        ),
+        ("values/all.toml", "app = { workers = 16, port = 80 }"),
+        ("tests/values.toml", "app = { workers = 1, port = 80 }"),
+    ]);
+    assert_eq!(
+        plan(&read(&dir), "db").untested,
+        [
+            "roles/database/files/etc/network/interfaces: the network of a test is fixed",
+            "roles/database/files/etc/systemd/system/a.service.d/b.conf: a container may not enforce IPAddressDeny=",
+            "roles/database/role.cf:1: it changes /etc/fstab, but a container has no disks or other devices",
+            "values/all.toml: tests/values.toml replaces app.workers",
+        ]
+    );
+}
+
 #[test]
 fn one_host_stands_for_its_combination_of_roles() {
     let dir = site(&[("tests/web4/own.sh", "true")]);
     let tree = read(&dir);
     let selection = select(&tree, &[], None).unwrap();
     assert_eq!(selection.hosts, ["db", "web1", "web4", "lb", "spare"]);
-    assert_eq!(selection.represented["web1"], ["web2", "web3", "web5"]);
+    assert!(untested(&tree, &selection).contains(&"web[2-3,5]: of their kind, only web1 was tried".into()));
 
     let named = select(&tree, &["@web".into(), "-web[2-5]".into(), "master".into()], None).unwrap();
     assert_eq!(named.hosts, ["web1", "master"]);
@@ -151,9 +348,10 @@ fn only_hosts_that_differ_are_upgraded() {
 fn no_encrypted_file_enters_a_lab() {
     let dir = site(&[
         ("values/web/shop/password.age", "ciphertext"),
-        ("values/database/shop/password.age", "ciphertext"),
-        ("values/database/other.age", "ciphertext"),
-        ("master_files/lb/etc/site.pem.age", "ciphertext"),
+        ("values/database/shop/password.age", "ciphertext 1"),
+        ("values/database/other.age", "ciphertext 2"),
+        ("values/web/copy.age", "ciphertext 2"),
+        ("master_files/lb/etc/site.pem.age", "ciphertext 3"),
         ("archive/old.age", "ciphertext"),
         ("tests/key.age", "ciphertext"),
         ("tests/stand-ins/master_files/lb/etc/site.pem.sh", "echo certificate"),
@@ -167,7 +365,9 @@ fn no_encrypted_file_enters_a_lab() {
 
     let password = stand_in(&members, "values/web/shop/password.age");
     assert_eq!(password, stand_in(&members, "values/database/shop/password.age"));
-    assert_ne!(password, stand_in(&members, "values/database/other.age"));
+    let other = stand_in(&members, "values/database/other.age");
+    assert_ne!(password, other);
+    assert_eq!(other, stand_in(&members, "values/web/copy.age"));
     assert_eq!(
         stand_in(&members, "master_files/lb/etc/site.pem.age"),
         "echo certificate"

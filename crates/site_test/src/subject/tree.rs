@@ -1,6 +1,7 @@
 //! A site with its hosts and its tests.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::Path;
 
 use bstr::ByteSlice;
@@ -35,7 +36,7 @@ pub struct SiteTree {
     /// As it is listed, if it is.
     pub(crate) master: String,
     /// Whether it was made for a role, and for which of its cases.
-    pub(super) is_for_role: bool,
+    pub(crate) is_for_role: bool,
     pub(super) case_dir: Option<String>,
     /// For each file of values that was made for a role, what messages say instead of its name.
     pub(super) origins: Vec<(String, String)>,
@@ -112,6 +113,24 @@ impl SiteTree {
         hosts
     }
 
+    pub(super) fn listing(&self, host: &str) -> Option<&CfrunHost> {
+        self.listed.iter().find(|listed| listed.name == host)
+    }
+
+    /// The address that the settings give a host.
+    pub(crate) fn address_of(&self, host: &str) -> Option<Ipv4Addr> {
+        self.settings
+            .addresses
+            .iter()
+            .find(|(name, _)| HostName::new(name).can_mean(host))
+            .map(|(_, address)| *address)
+    }
+
+    /// Whether the settings give a host the route ssh.
+    pub(crate) fn is_linked(&self, host: &str) -> bool {
+        host != self.master && self.settings.route_ssh.iter().any(|name| self.is_name_of(name, host))
+    }
+
     pub(super) fn roles_of(&self, host: &str) -> BTreeSet<String> {
         &self.site.groups_of(host) & self.site.outline().roles()
     }
@@ -160,7 +179,8 @@ impl SiteTree {
         let is_known = |name: &str| name == "all" || groups.contains(name) || find_listed(name, &hosts).is_some();
 
         let settings = format!("{TESTS}/{}", super::settings::SETTINGS);
-        if let Some(name) = self.settings.images.keys().find(|name| !is_known(name)) {
+        let mut names = self.settings.images.keys().chain(&self.settings.route_ssh);
+        if let Some(name) = names.find(|name| !is_known(name)) {
             return Err(unknown(settings, name, "a group or host"));
         }
         if let Some(name) = self

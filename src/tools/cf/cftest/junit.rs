@@ -92,16 +92,29 @@ pub(super) fn write(path: &Path, reports: &[TestReport], error: Option<&str>) ->
         seconds: 0.0,
         verdict: Some((element, text.into(), String::new())),
     };
-    let untested: Vec<_> = reports
-        .iter()
-        .flat_map(|report| &report.untested)
-        .map(|text| remark(text, "skipped"))
-        .collect();
-    if !untested.is_empty() {
-        xml += &suite("not tested", &untested);
+    let skipped = |texts: fn(&TestReport) -> &Vec<String>| -> Vec<_> {
+        reports
+            .iter()
+            .flat_map(texts)
+            .map(|text| remark(text, "skipped"))
+            .collect()
+    };
+    for (name, cases) in [
+        ("warnings", skipped(|report| &report.warnings)),
+        ("not tested", skipped(|report| &report.untested)),
+    ] {
+        if !cases.is_empty() {
+            xml += &suite(name, &cases);
+        }
     }
     if let Some(error) = error {
         xml += &suite("cftest", &[remark(error, "error")]);
+    } else if reports.iter().all(|report| report.hosts.is_empty()) {
+        // Jenkins fails a build whose report has no test case.
+        xml += &suite(
+            "cftest",
+            &[remark("no host was tried, because nothing differs", "skipped")],
+        );
     }
     std::fs::write(path, xml + "</testsuites>\n")
 }

@@ -5,8 +5,8 @@ use serde_json::json;
 use super::Options;
 use dsau_base::diag::{Out, harmless};
 use dsau_base::hosts::HostName;
-use dsau_base::text::{Align, columns};
-use dsau_site_test::{Failure, HostReport, Outcome, Step, TestReport};
+use dsau_base::text::{Align, columns, counted};
+use dsau_site_test::{Count, Failure, HostReport, Outcome, Step, TestReport, Tried};
 
 /// A role has only one host, so its case is the better name. A host has its short name unless another one has it too.
 pub(super) fn label(report: &TestReport, row: &HostReport) -> String {
@@ -52,6 +52,24 @@ fn distinct_failures(report: &TestReport) -> Vec<(Step, &Failure, Vec<String>)> 
     all
 }
 
+fn counts(tried: &Tried) -> [(&'static str, Count); 4] {
+    [
+        ("host", tried.hosts),
+        ("rule", tried.rules),
+        ("file", tried.files),
+        ("script", tried.scripts),
+    ]
+}
+
+fn extent(tried: &Tried) -> String {
+    let counts: Vec<_> = counts(tried)
+        .iter()
+        .filter(|(_, count)| count.total > 0)
+        .map(|(noun, count)| format!("{} of {}", count.tried, counted(count.total, noun)))
+        .collect();
+    format!("{} on {}", counts.join(", "), tried.systems.join(" and "))
+}
+
 fn text_lines(report: &TestReport) -> Vec<String> {
     let cells = |row: &HostReport| {
         let steps = row.steps.iter().map(|step| {
@@ -78,10 +96,12 @@ fn text_lines(report: &TestReport) -> Vec<String> {
     }
 
     let remarks = [
+        ("warning", &report.warnings),
         ("failed unit", &report.failed_units),
         ("network", &report.refused),
         ("rollback", &report.not_undone),
         ("not tested", &report.untested),
+        ("tried", &Vec::from_iter(report.tried.iter().map(extent))),
     ];
     let has_remarks = remarks.iter().any(|(_, texts)| !texts.is_empty());
     if has_remarks && lines.len() > rows.len() {
@@ -138,6 +158,7 @@ pub(super) fn print_json(report: &TestReport) {
         }
     }
     for (event, texts) in [
+        ("warning", &report.warnings),
         ("unit", &report.failed_units),
         ("network", &report.refused),
         ("rollback", &report.not_undone),
@@ -148,6 +169,13 @@ pub(super) fn print_json(report: &TestReport) {
                 .iter()
                 .map(|text| json!({"event": event, "case": case, "text": text})),
         );
+    }
+    if let Some(tried) = &report.tried {
+        let mut object = json!({"event": "tried", "case": case, "text": extent(tried), "systems": tried.systems});
+        for (noun, count) in counts(tried) {
+            object[format!("{noun}s")] = json!({"tried": count.tried, "total": count.total});
+        }
+        objects.push(object);
     }
 
     let mut out = Out::stdout();

@@ -1,4 +1,4 @@
-//! The line on a terminal that says what a test is doing, and for how long it has run.
+//! Says what a test is doing, and for how long it has run: in one line on a terminal, and otherwise in a line for each activity.
 
 use std::io::{IsTerminal, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -19,15 +19,14 @@ struct Line {
 }
 
 impl Line {
+    fn stamped(&self, activity: &str) -> String {
+        let seconds = self.start.elapsed().as_secs();
+        format!("[{}:{:02}] {activity}", seconds / 60, seconds % 60)
+    }
+
     fn draw(&self) {
         if let Some(activity) = &self.activity {
-            let seconds = self.start.elapsed().as_secs();
-            let _ = write!(
-                std::io::stderr(),
-                "{CLEAR}[{}:{:02}] {activity}",
-                seconds / 60,
-                seconds % 60
-            );
+            let _ = write!(std::io::stderr(), "{CLEAR}{}", self.stamped(activity));
         }
     }
 
@@ -79,16 +78,13 @@ impl Progress {
 
 impl Observer for Progress {
     fn progress(&self, activity: &str) {
+        let mut line = lock(&self.line);
+        let printable = activity.chars().filter(|character| !character.is_control());
         if self.is_terminal {
-            let mut line = lock(&self.line);
-            line.activity = Some(
-                activity
-                    .chars()
-                    .filter(|character| !character.is_control())
-                    .take(MAX_CHARACTERS)
-                    .collect(),
-            );
+            line.activity = Some(printable.take(MAX_CHARACTERS).collect());
             line.draw();
+        } else {
+            stderr_line(&format!("cftest: {}", line.stamped(&String::from_iter(printable))));
         }
     }
 

@@ -73,7 +73,8 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
         }
     }
 
-    let running = !is_second_word("state", ["running", "stopped"])?;
+    let should_run = !is_second_word("state", ["running", "stopped"])?;
+    let running = should_run && !(query.paths.is_test_host() && crate::services::needs_machine(query.paths, name));
     let restart = is_second_word("onchange", ["reload", "restart"])?;
     let mut onchange = PathRules::default();
     if restart {
@@ -85,7 +86,7 @@ pub fn spec(query: &Query<'_>, job: &Job) -> Result<Spec, BadAttr> {
     Ok(Spec {
         name: name.to_string(),
         running,
-        enabled: query.flag(job, "enabled", running),
+        enabled: query.flag(job, "enabled", should_run),
         watch,
         validate: commands("validate")?,
         health: commands("health")?,

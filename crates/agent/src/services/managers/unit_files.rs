@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::quadlet;
-use crate::services::decisions::spec::{Spec, UNIT_TYPES, key_of_name};
+use crate::quiet_command::{self, Exit};
+use crate::services::decisions::spec::{Spec, TIMEOUT, UNIT_TYPES, key_of_name};
 use crate::services::links::{has_any, with_links};
 use dsau_base::sys::Paths;
 
@@ -39,6 +40,37 @@ impl Spec {
         let files = unit_files(paths, file.file_name().and_then(|name| name.to_str()));
         files.iter().any(|other| other != file && other.is_file())
     }
+}
+
+/// Whether a line of a unit file is a condition on the kernel or the hardware. One with `|` is only an alternative.
+fn is_machine_condition(line: &str) -> bool {
+    let Some((kind, argument)) = line.strip_prefix("Condition").and_then(|rest| rest.split_once('=')) else {
+        return false;
+    };
+    let path = Path::new(argument.trim_start_matches('!'));
+    let is_about_machine = ["Virtualization", "Capability", "Security"].contains(&kind)
+        || ["/dev", "/proc", "/sys"].iter().any(|top| path.starts_with(top));
+    is_about_machine && !argument.starts_with('|')
+}
+
+/// On a host of cftest(1): whether systemd would not start a service because the host is a container.
+pub fn needs_machine(paths: &Paths, service: &str) -> bool {
+    let has_type = service
+        .rsplit_once('.')
+        .is_some_and(|(_, kind)| kind == "service" || UNIT_TYPES.contains(&kind));
+    let unit = if has_type {
+        service.into()
+    } else {
+        format!("{service}.service")
+    };
+    let text = unit_files(paths, [unit.as_str()])
+        .iter()
+        .find_map(|file| fs::read_to_string(file).ok())
+        .unwrap_or_default();
+
+    let mut words = vec!["systemd-analyze", "condition"];
+    words.extend(text.lines().map(str::trim).filter(|line| is_machine_condition(line)));
+    words.len() > 2 && quiet_command::program(&words, TIMEOUT).is_err_and(|failed| failed.exit == Exit::Status(1))
 }
 
 /// The file whose existence lets the unit of a drop-in run on this node.

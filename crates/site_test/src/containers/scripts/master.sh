@@ -82,6 +82,15 @@ enroll)
     csync_wizard --no-run --enable staging --enable secrets "$@" </dev/null
     cat $TOP/cfrun.hosts >$TREE/inputs/cfrun.hosts
     ;;
+log-in)
+    # Prints the first line 'USER PORT' of standard input with which the key of the test gets a shell at this address.
+    while read -r user port || [ -n "$user" ]; do
+        said=$(timeout 30 ssh -n -F none -i /opt/cftest/key -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \
+            -o LogLevel=ERROR -o ConnectTimeout=10 -p "$port" "$user@$2" 'echo logged in') || continue
+        [[ $said != *'logged in'* ]] || { echo "$user $port" && exit; }
+    done
+    exit 1
+    ;;
 receive) receive ;;
 keep-prepared)
     find . -type f -print0 | while IFS= read -r -d '' file; do

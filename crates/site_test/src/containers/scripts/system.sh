@@ -36,6 +36,8 @@ elif command -v dnf >/dev/null; then
     dnf -y install systemd dbus openssh-server openssh-clients procps-ng iproute findutils diffutils tar hostname
     [ "$kind" = host ] || dnf -y install age openssl || { dnf -y install epel-release && dnf -y install age openssl; }
     systemctl enable sshd
+    # The mode is 000 there. Where the machine confines unix_chkpwd with AppArmor, PAM could not read the file.
+    chmod u+r /etc/shadow
 fi
 
 programs='bash tar find systemctl sshd'
