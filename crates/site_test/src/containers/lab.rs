@@ -252,7 +252,6 @@ impl<'e> Lab<'e> {
         // Sandboxed units need SYS_ADMIN, and firewalls NET_ADMIN. The terminal gives systemd a console for `podman logs`.
         let mut options = vec![
             format!("--hostname={host_name}"),
-            "--systemd=always".into(),
             "--cgroupns=private".into(),
             "--tty".into(),
             "--shm-size=512m".into(),
@@ -260,6 +259,14 @@ impl<'e> Lab<'e> {
             "--security-opt=apparmor=unconfined".into(),
             "--security-opt=label=disable".into(),
         ];
+        if podman.runtime.is_none() {
+            options.push("--systemd=always".into());
+        } else {
+            // With the hybrid layout of cgroups, Podman 5 refuses its mode for systemd. These options do what the mode would.
+            options.extend(["--systemd=false".into(), "--stop-signal=SIGRTMIN+3".into()]);
+            options
+                .extend(["/run", "/run/lock", "/tmp", "/var/log/journal"].map(|dir| format!("--tmpfs={dir}:rw,exec")));
+        }
         if let Some(available) = podman.id_count {
             // In a user namespace, the kernel itself protects the settings of the machine. It lets a sandboxed unit mount /proc only if
             // no part of it is hidden.

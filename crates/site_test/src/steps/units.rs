@@ -133,6 +133,8 @@ impl Units {
                 _ if is_on_demand => None,
                 _ if is_daemon(name, unit) && !is_unwanted => Some(Loss::Fault),
                 _ if is_own && (!name.ends_with(".service") || unit.text("SubState") == "running") => Some(Loss::Fault),
+                // A package may bring a job for the first boot only.
+                _ if !is_own && barred.contains(&name) => None,
                 _ => Some(Loss::Remark),
             }
         };
@@ -164,6 +166,7 @@ mod tests {
             "Id=cache.service ActiveState=active SubState=running InvocationID=2",
             "Id=firewalld.service ActiveState=active SubState=running BusName=x",
             "Id=helper.service ActiveState=active SubState=running UnitFileState=enabled",
+            "Id=ldconfig.service ActiveState=active SubState=exited",
             "Id=once.service ActiveState=active SubState=exited",
             "Id=quitter.service ActiveState=active SubState=running UnitFileState=enabled",
             "Id=setup.service ActiveState=active SubState=exited",
@@ -173,6 +176,7 @@ mod tests {
         let after = units(&[
             "Id=cache.service ActiveState=active SubState=running InvocationID=3",
             "Id=broken.service ActiveState=failed",
+            "Id=ldconfig.service ActiveState=inactive ConditionResult=no ConditionTimestampMonotonic=5",
             "Id=quitter.service ActiveState=inactive InactiveExitTimestampMonotonic=7",
             "Id=setup.service ActiveState=failed",
         ]);
