@@ -54,7 +54,7 @@ impl<'a> Test<'a> {
 
         let plan = self.plan(self.tree, &selection.hosts, &selection)?;
         let record = Record::default();
-        let set_up = self.try_fresh_hosts(&plan, &record, images)?;
+        let set_up = self.try_fresh_hosts(&plan, &selection, &record, images)?;
         if let Some(earlier) = &earlier {
             self.try_upgrade(earlier, &plan, &selection, &record, images)?;
         }
@@ -193,6 +193,7 @@ impl<'a> Test<'a> {
     fn try_fresh_hosts<'p>(
         &mut self,
         plan: &'p Plan,
+        selection: &Selection,
         record: &Record,
         images: &mut Images<'_>,
     ) -> Result<Vec<&'p HostPlan>, TestError> {
@@ -226,29 +227,48 @@ impl<'a> Test<'a> {
             lab.keep(self.session.subject.dir(), false, is_prepared)?;
         }
 
-        let first = if lab.is_reused { Step::Push } else { Step::Fresh };
-        let unprepared = |host: &HostPlan| has_failed(&prepared, host).then(|| "prepare.sh has failed".into());
-        let pushed = self.take(first, &hosts, &unprepared, |hosts| steps.fresh(hosts))?;
+        if lab.is_reused {
+            self.report
+                .untested
+                .push("a fresh host and a reboot: the hosts were kept from an earlier call".into());
+        }
+
+        // The scripts of the others rely on the master as it is, so it comes last unless the site names it.
+        let (last, first): (Vec<_>, Vec<_>) = hosts
+            .iter()
+            .partition(|host| selection.is_master_extra && host.name == self.tree.master);
+        let mut set_up = self.take_steps(&steps, &first, &prepared)?;
+        set_up.extend(self.take_steps(&steps, &last, &prepared)?);
+        self.report.refused.extend(lab.refused());
+        Ok(set_up)
+    }
+
+    /// Takes prepared hosts from their first push to their use. Returns those that this push has set up.
+    fn take_steps<'p>(
+        &mut self,
+        steps: &Steps<'_>,
+        hosts: &[&'p HostPlan],
+        prepared: &Findings,
+    ) -> Result<Vec<&'p HostPlan>, TestError> {
+        let first = if steps.lab.is_reused { Step::Push } else { Step::Fresh };
+        let unprepared = |host: &HostPlan| has_failed(prepared, host).then(|| "prepare.sh has failed".into());
+        let pushed = self.take(first, hosts, &unprepared, |hosts| steps.fresh(hosts))?;
 
         let is_set_up = |host: &HostPlan| pushed.get(&host.name).is_some_and(Vec::is_empty);
         let not_set_up = |host: &HostPlan| (!is_set_up(host)).then(|| "the host is not set up".into());
         let set_up: Vec<_> = hosts.iter().copied().filter(|host| is_set_up(host)).collect();
         self.add_failures(first, steps.inspect(&set_up)?);
-        let rerun = self.take(Step::SecondRun, &hosts, &not_set_up, |hosts| steps.second_run(hosts))?;
+        let rerun = self.take(Step::SecondRun, hosts, &not_set_up, |hosts| steps.second_run(hosts))?;
 
         let mut rebooted = Findings::new();
-        if lab.is_reused {
-            self.report
-                .untested
-                .push("a fresh host and a reboot: the hosts were kept from an earlier call".into());
-        } else {
-            rebooted = self.take(Step::Reboot, &hosts, &not_set_up, |hosts| {
+        if !steps.lab.is_reused {
+            rebooted = self.take(Step::Reboot, hosts, &not_set_up, |hosts| {
                 steps.reboot(hosts, &steps.units(hosts)?, "the reboot")
             })?;
         }
 
         let up = passing(&set_up, &rebooted);
-        let used = self.use_services(&steps, &hosts, &up)?;
+        let used = self.use_services(steps, hosts, &up)?;
 
         // On a host that has failed already, the last look would only repeat that failure.
         let units = steps.units(&set_up)?;
@@ -258,8 +278,7 @@ impl<'a> Test<'a> {
             let lines = units.failed().into_iter().map(|unit| format!("{host}: {unit}"));
             self.report.failed_units.extend(lines);
         }
-        steps.survey(&hosts)?;
-        self.report.refused.extend(lab.refused());
+        steps.survey(hosts)?;
         Ok(set_up)
     }
 
@@ -300,9 +319,16 @@ impl<'a> Test<'a> {
         record: &Record,
         images: &mut Images<'_>,
     ) -> Result<(), TestError> {
+        let skips_master = selection.is_master_extra && fresh_plan.hosts.len() > 1;
+        if skips_master {
+            self.report
+                .untested
+                .push("the upgrade of the master: name it to try that".into());
+        }
         let among = |tree: &SiteTree, plans: &[&Plan]| {
             let mut hosts = tree.hosts();
             hosts.retain(|host| plans.iter().any(|plan| plan.host(host).is_some()));
+            hosts.retain(|host| !skips_master || *host != tree.master);
             hosts
         };
         let earlier_plan = self.plan(earlier, &among(earlier, &[fresh_plan]), selection)?;

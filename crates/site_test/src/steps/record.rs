@@ -16,6 +16,8 @@ use crate::subject::{HostPlan, Plan, folded_paths};
 struct Survey {
     system: String,
     classes: BTreeSet<BString>,
+    /// The warnings in the journal of this boot.
+    complaints: String,
     /// The installed files that no program has read since.
     unread: BTreeSet<BString>,
 }
@@ -32,6 +34,7 @@ impl Survey {
             .split_str(":")
             .map(BString::from)
             .collect();
+        let complaints = records.next().unwrap_or_default().to_str_lossy().into_owned();
 
         // Even with the mount option relatime, the first read after a change sets the time of access.
         let time = |text: &[u8]| text.to_str().ok()?.parse::<f64>().ok();
@@ -43,6 +46,7 @@ impl Survey {
             unread: unread.collect(),
             system,
             classes,
+            complaints,
         }
     }
 }
@@ -85,7 +89,16 @@ impl Steps<'_> {
             let output = self
                 .lab
                 .host_script("survey the host", machine, &["survey"], Input::Bytes(&input))?;
-            Ok(Survey::parse(&output))
+            let survey = Survey::parse(&output);
+
+            // Programs such as systemd-tmpfiles skip a line that they cannot use, and name it as `FILE:LINE:`.
+            let is_own = |path: &str| host.files.iter().any(|file| file.destination.as_os_str() == path);
+            for line in survey.complaints.lines() {
+                if line.split_once(':').is_some_and(|(path, _)| is_own(path)) {
+                    self.warn(host, line);
+                }
+            }
+            Ok(survey)
         })?;
         self.record.lock().surveys.extend(surveys);
         Ok(())
@@ -234,7 +247,7 @@ mod tests {
             ("roles/database/defaults.debian_12.toml", "a = 1"),
             ("roles/database/files.debian_12/etc/twelve", ""),
             ("roles/database/files.debian_13/etc/thirteen", ""),
-            ("roles/database/files/etc/cron.d/job", ""),
+            ("roles/database/files/etc/unread", ""),
             ("roles/database/files/etc/systemd/system/job.service", ""),
         ]);
         let plan = plan(&read(&dir), "db");
@@ -244,7 +257,7 @@ mod tests {
         }
         seen.passed_over
             .insert("roles/database/role.cf:3".into(), "no need".into());
-        let survey = Survey::parse(b"Debian\n\0any:debian_13\n\x005.5 5.5 /etc/cron.d/job\x0010.0 5.5 /etc/thirteen\0");
+        let survey = Survey::parse(b"Debian\n\0any:debian_13\n\0\x005.5 5.5 /etc/unread\x0010.0 5.5 /etc/thirteen\0");
         seen.surveys.insert("db".into(), survey);
 
         let (tried, lines) = seen.conclude(&plan, &[&plan.hosts[0]], 8);
@@ -253,7 +266,7 @@ mod tests {
             [
                 "roles/database/role.cf:3: no need",
                 "roles/database/role.cf:4: the rule has not run; its class is Hr03",
-                "roles/database/files/etc/cron.d/job: installed, but no use of it was seen",
+                "roles/database/files/etc/unread: installed, but no use of it was seen",
                 "roles/database/defaults.debian_12.toml, roles/database/files.debian_12/etc/twelve: no host had the class debian_12",
                 "roles/database/files/etc/systemd/system/job.service: the unit has not run",
             ]

@@ -37,11 +37,19 @@ const UNIT_SETTINGS: &str = "IPAddress IPIngress IPEgress SocketBind RestrictNet
     MemoryM MemoryHigh MemoryL MemorySwap CPUQuota CPUWeight AllowedCPUs TasksMax IOWeight IORead IOWrite OOMScoreAdjust Nice Limit \
     AppArmorProfile SELinuxContext";
 
-fn need_of_path(path: &[u8]) -> Option<MachineNeed> {
+/// The daemons of these files read them, and act only later.
+const JOBS: &str = "/etc/cron /etc/anacrontab /var/spool/cron /etc/logrotate";
+
+/// Why a file may have no effect in a test.
+fn need_of_path(path: &[u8]) -> Option<String> {
+    let is_among = |starts: &str| starts.split(' ').any(|start| path.starts_with(start.as_bytes()));
+    if is_among(JOBS) {
+        return Some("a test does not wait for scheduled jobs".into());
+    }
     PATHS
         .iter()
-        .find(|(_, starts)| starts.split(' ').any(|start| path.starts_with(start.as_bytes())))
-        .map(|(need, _)| *need)
+        .find(|(_, starts)| is_among(starts))
+        .map(|(need, _)| need.to_string())
 }
 
 /// The unit that a file defines, or of which it is a drop-in.

@@ -240,10 +240,9 @@ impl Plan {
         self.hosts.iter().find(|host| host.name == name)
     }
 
-    /// Has no script run on a host.
+    /// Has a host skip the step use.
     pub fn drop_scripts(&mut self, name: &str) {
         for host in self.hosts.iter_mut().filter(|host| host.name == name) {
-            host.prepare_scripts.clear();
             host.use_scripts.clear();
         }
     }

@@ -10,16 +10,25 @@ use bstr::{BString, ByteSlice};
 
 use super::files::{Object, folded_paths, path_of};
 use super::likeness::{Fingerprint, HostNames, Part, parts};
-use super::tree::{MASTER_FILES, SiteTree};
+use super::tree::{MASTER_FILES, PREPARE, SiteTree};
 use crate::error::TestError;
 use dsau_base::hosts::{GroupName, GroupText, Host, HostName, ListError, ListSources, expand_with, fold};
 use dsau_base::text::did_you_mean;
 use dsau_master::names::find_listed;
+use dsau_policy::Section;
 use dsau_policy::role_paths::ROLES;
 use dsau_site_check::HostSummary;
 
 /// Of one kind, only this many variants are tried.
 const MAX_VARIANTS: usize = 4;
+const DEPENDENT: [Section; 6] = [
+    Section::Packages,
+    Section::Processes,
+    Section::Releases,
+    Section::Services,
+    Section::ShellCommands,
+    Section::Users,
+];
 /// The test makes its own versions of these files.
 const REPLACED: [&str; 2] = ["inputs/cfrun.hosts", "recipients"];
 
@@ -32,6 +41,8 @@ struct Variant {
     parts: BTreeSet<(String, String)>,
     /// With `--since`: the files of the site from which something else reaches it than before.
     changed: BTreeSet<String>,
+    /// Whether it has a rule that may rely on the files, packages or accounts of other rules.
+    has_dependent_rules: bool,
 }
 
 impl Variant {
@@ -51,7 +62,7 @@ impl Variant {
 
 pub(crate) struct Selection {
     pub hosts: Vec<String>,
-    /// The master is tried only for rules that no other host has. The scripts of the site are not meant for it.
+    /// The master is tried although the site does not name it, so the scripts of the site are not meant for it.
     pub is_master_extra: bool,
     variants: Vec<Variant>,
     /// The changed files that no test can try.
@@ -312,6 +323,7 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Var
             None => variants.push(Variant {
                 parts: parts.into_iter().map(|part| (part.source, part.name)).collect(),
                 hosts,
+                has_dependent_rules: summary.rules.iter().any(|rule| DEPENDENT.contains(&rule.section)),
                 fingerprint,
                 changed,
             }),
@@ -357,7 +369,8 @@ pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTre
 
     let mut is_master_extra = false;
     let hosts = if words.is_empty() {
-        // The master is a host like the others if the site names it. Otherwise it is tried only for what no other host gets.
+        // The master is a host like the others if the site names it. Otherwise it is tried only if that can show more, and needs no
+        // preparation.
         let master = &tree.master;
         let is_ordinary =
             tree.hosts().len() == 1 || tree.has_own_files(master) || !tree.site.groups_of(master).is_empty();
@@ -365,7 +378,10 @@ pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTre
             .iter()
             .flat_map(|variants| choose(variants))
             .partition(|variant| variant.hosts[0] == *master && !is_ordinary);
-        is_master_extra = !tree.is_for_role && extra.iter().any(|variant| !variant.untried_files(&chosen).is_empty());
+        let shows_more = |variant: &&Variant| variant.has_dependent_rules || !variant.untried_files(&chosen).is_empty();
+        let prepares = |dir: &String| tree.files.get(format!("{dir}/{PREPARE}")).is_some();
+        is_master_extra =
+            extra.iter().any(shows_more) && !tree.is_for_role && !tree.test_directories(master).iter().any(prepares);
         if is_master_extra {
             chosen.extend(extra);
         }

@@ -163,6 +163,8 @@ fn hosts_are_alike_only_if_they_get_the_same() {
             "directories: /srv/a",
             &["web1", "web4"],
         ),
+        ("services: any:: app", "README.md", "", &["web1", "master"]),
+        ("services: any:: app", "tests/prepare.sh", "", &["web1"]),
         ("directories: master:: /srv/a", "README.md", "", &["web1", "master"]),
     ] {
         let (hosts, _) = tried(&[("inputs/cfagent.conf", &policy(more)), (path, text)], None);

@@ -48,9 +48,11 @@ verify)
     done
     ;;
 survey)
-    # Prints records that end in a null byte: the system, the classes, and the times of access and change of each file of standard input.
+    # Prints records that end in a null byte: the system, the classes, the warnings of this boot, and the times of access and change of
+    # each file of standard input.
     sed -n 's/^PRETTY_NAME=//p' /etc/os-release | tr -d '"'
     printf '\0%s\0' "$(cfagent -q -w -Q allclasses </dev/null | sed -n 's/^allclasses=.*=//p')"
+    printf '%s\0' "$(journalctl --boot --quiet --priority=warning --output=cat --lines=1000)"
     xargs -0 -r sh -c 'find "$@" -maxdepth 0 -type f -printf "%A@ %C@ %p\0"' sh 2>/dev/null || :
     ;;
 lend-key)
