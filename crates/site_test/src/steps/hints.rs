@@ -4,16 +4,25 @@ use crate::report::Failure;
 use crate::subject::folded_paths;
 
 /// The signs of each cause, in lower case and separated by `|`, with its hint.
-const CAUSES: [(&str, &str); 2] = [
+const CAUSES: [(&str, &str); 4] = [
     (
         "name resolution|resolve host|resolving '|resolve '|name or service not known|no such host|getaddrinfo|host not found|\
          no route to host|network is unreachable|host is unreachable",
         "a test has no DNS and no way out; --allow HOST:PORT opens one, and a rule under !dsau_test:: is left out",
     ),
     (
+        "cannot assign requested address|address family not supported",
+        "a test host has no IPv6, and another address unless addresses in tests/cftest.toml gives it its own",
+    ),
+    (
+        "chown: |setresuid|setresgid|setgroups",
+        "a user or group ID above 65,535 that no rule names needs ids in tests/cftest.toml",
+    ),
+    (
         "operation not permitted|operation not supported|read-only file system|no such device|resource busy|inappropriate ioctl|\
          function not implemented|/dev/|/proc/sys|/sys/|/lib/modules|/boot/|/nice|/oom_adjust|/limits|/ioprio|/setscheduler|/cpuaffinity|\
-         /capabilities|/namespace|/apparmor|/cgroup|hostnamectl|timedatectl",
+         /capabilities|/namespace|/apparmor|/cgroup|unknown device type|\
+         mount: |losetup: |sysctl: |hostnamectl|timedatectl",
         "if this needs a real machine, put the rule under !dsau_test::",
     ),
 ];
@@ -29,7 +38,8 @@ pub(crate) fn explain(failure: &mut Failure, random_secrets: &[&String]) {
     }
     let text = format!("{}\n{}", failure.message, failure.output.join("\n"))
         .to_lowercase()
-        .replace("/dev/null", "");
+        .replace("/dev/null", "")
+        .replace("/dev/tcp", "");
     let has_any = |signs: &str| signs.split('|').any(|sign| text.contains(sign));
 
     let cause = CAUSES.iter().find(|(signs, _)| has_any(signs));
@@ -69,6 +79,10 @@ mod tests {
             (
                 "Main process exited, code=exited, status=211/IOPRIO",
                 Some("real machine"),
+            ),
+            (
+                "bind() to 192.0.2.7:80 failed (99: Cannot assign requested address)",
+                Some("addresses"),
             ),
             ("/etc/licence has expired", Some("tests/stand-ins")),
             ("FATAL: password authentication failed", Some("tests/stand-ins")),

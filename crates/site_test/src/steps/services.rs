@@ -22,6 +22,8 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// `host.sh verify` prints this before the name of each unit that systemd rejects.
 const REJECTED: &str = "cftest-rejected ";
+/// The lines of systemd about an ordering cycle have one of these.
+const CYCLE: [&str; 3] = ["ordering cycle", "Found dependency on", "order is cyclic"];
 
 impl Steps<'_> {
     /// Also notes the time for [`Steps::changed_files`].
@@ -211,9 +213,7 @@ impl Steps<'_> {
 
         let mut failures = Vec::new();
         let cycle: Vec<_> = lines
-            .extract_if(.., |line| {
-                line.contains("ordering cycle") || line.contains("Found dependency on")
-            })
+            .extract_if(.., |line| CYCLE.iter().any(|words| line.contains(words)))
             .collect();
         if !cycle.is_empty() {
             let unit = own.iter().find(|unit| cycle.iter().any(|line| line.contains(**unit)));

@@ -146,6 +146,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_conditions_on_the_machine_excuse_a_unit() {
+        assert!(is_machine_condition("ConditionVirtualization=!container"));
+        assert!(is_machine_condition("ConditionPathExists=/dev/ipmi0"));
+        assert!(!is_machine_condition("ConditionPathExists=/etc/app.conf"));
+        assert!(!is_machine_condition("ConditionVirtualization=|vm"));
+    }
+
+    #[test]
     fn template_type_and_prefix_define_a_unit() {
         assert_eq!(
             entries_of("a-b@x-y.service").join(" "),
