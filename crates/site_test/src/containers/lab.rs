@@ -356,8 +356,13 @@ impl<'e> Lab<'e> {
         let list = Input::Bytes(self.blueprint.host_list.as_bytes());
         self.must("set up the master", self.master(), &words, list)?;
 
-        let linked = self.blueprint.machines.iter().filter(|machine| machine.is_linked);
-        let names: Vec<_> = linked.map(Machine::name).collect();
+        let names: Vec<_> = self
+            .blueprint
+            .machines
+            .iter()
+            .filter(|machine| machine.is_linked)
+            .map(Machine::name)
+            .collect();
         if !names.is_empty() {
             let words = [&["csync_wizard", "--no-run", "--route", "ssh"], &names[..]].concat();
             self.must("set up the route ssh", self.master(), &words, Input::Empty)?;

@@ -108,9 +108,9 @@ pub(super) fn answer(shared: &Shared, mut client: TcpStream) -> io::Result<()> {
     // Behind another proxy, names need not resolve on this machine.
     let upstream = match Upstream::for_destination(destination, request.path.is_none()) {
         Ok(upstream) => upstream,
-        Err(text) => {
-            shared.note_refusal(text.clone());
-            return refuse(&client, 502, &text);
+        Err(error) => {
+            shared.note_refusal(error.to_string());
+            return refuse(&client, 502, &error.to_string());
         }
     };
     let first_hop = upstream.as_ref().map_or(destination, |upstream| &upstream.address);

@@ -12,6 +12,11 @@ pub(super) struct Upstream {
     pub authorization: String,
 }
 
+/// With the name of the variable.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} must have the form http://HOST:PORT")]
+pub(super) struct InvalidProxy(&'static str);
+
 fn variable(name: &str) -> Option<String> {
     std::env::var(name)
         .or_else(|_| std::env::var(name.to_ascii_uppercase()))
@@ -19,15 +24,14 @@ fn variable(name: &str) -> Option<String> {
 }
 
 impl Upstream {
-    /// `None` if the destination needs no proxy. The error names a variable that cannot be used.
-    pub fn for_destination(destination: &Destination, is_tunnel: bool) -> Result<Option<Upstream>, String> {
+    /// `None` if the destination needs no proxy.
+    pub fn for_destination(destination: &Destination, is_tunnel: bool) -> Result<Option<Upstream>, InvalidProxy> {
         let name = if is_tunnel { "https_proxy" } else { "http_proxy" };
         let url = variable(name).unwrap_or_default();
         if url.is_empty() || is_exempt(&destination.host, &variable("no_proxy").unwrap_or_default()) {
             return Ok(None);
         }
-        let upstream = Upstream::parse(&url).ok_or_else(|| format!("{name} must have the form http://HOST:PORT"))?;
-        Ok(Some(upstream))
+        Upstream::parse(&url).map(Some).ok_or(InvalidProxy(name))
     }
 
     /// Parses `[http://][USER:PASSWORD@]HOST[:PORT][/]`.

@@ -184,8 +184,8 @@ impl Observations {
         }
 
         for (service, pos) in BTreeMap::from_iter(set_up.iter().flat_map(|host| &host.services)) {
-            let mut names = [service.clone(), format!("{service}.service")].into_iter();
-            if names.any(|unit| self.barred_units.contains(&unit) && !self.started_units.contains(&unit)) {
+            let is_barred = |unit: &String| self.barred_units.contains(unit) && !self.started_units.contains(unit);
+            if is_barred(service) || is_barred(&format!("{service}.service")) {
                 lines.push(format!(
                     "{}:{}: a condition keeps {service} from starting in the test",
                     pos.file, pos.line

@@ -33,6 +33,25 @@ pub(super) fn rule_text(rule: &Rule, context: &Context) -> BString {
     text
 }
 
+/// The classes of a host that update.conf and cfservd.conf name, each with its file. The check tells no hosts apart by them.
+pub(super) fn classes_outside_main_policy(tree: &SiteTree, host: &str) -> Vec<(&'static str, String)> {
+    let mut classes = tree.site.groups_of(host);
+    classes.extend(HostName::new(host).own_classes());
+
+    let mut found = Vec::new();
+    for file in ["inputs/update.conf", "inputs/cfservd.conf"] {
+        let text = tree.files.content(file).unwrap_or_default();
+        let predicates = text
+            .lines()
+            .filter_map(|line| line.split_str("#").next()?.rsplit_once_str("::"));
+        for (predicate, _) in predicates {
+            let words = predicate.fields_with(|character| !character.is_ascii_alphanumeric() && character != '_');
+            found.extend(words.filter_map(|word| Some((file, classes.get(word.to_str().ok()?)?.clone()))));
+        }
+    }
+    found
+}
+
 /// All that a host gets or may get, in the order in which it gets it.
 pub(super) fn parts(tree: &SiteTree, host: &str, summary: &HostSummary, names: &HostNames) -> Vec<Part> {
     let mut parts = Vec::new();
@@ -53,6 +72,9 @@ pub(super) fn parts(tree: &SiteTree, host: &str, summary: &HostSummary, names: &
             &statement.text,
             format!("{used:?}").as_bytes(),
         );
+    }
+    for (file, class) in classes_outside_main_policy(tree, host) {
+        add(file, "class", class.as_bytes());
     }
     for rule in &summary.rules {
         add(&rule.pos.file, rule.section.name(), &rule_text(rule, &summary.context));

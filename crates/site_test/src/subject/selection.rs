@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::{BString, ByteSlice};
 
 use super::files::{Object, folded_paths, path_of};
-use super::likeness::{Fingerprint, HostNames, Part, parts};
+use super::likeness::{Fingerprint, HostNames, Part, classes_outside_main_policy, parts};
 use super::tree::{MASTER_FILES, PREPARE, SiteTree};
 use crate::error::TestError;
 use dsau_base::hosts::{GroupName, GroupText, Host, HostName, ListError, ListSources, expand_with, fold};
@@ -288,7 +288,13 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Var
             options(tree),
             comparison.and_then(|comparison| options(comparison.earlier)),
         ];
-        let key = (kind_of(tree, &host), present.get(&host), earlier.get(&host), options);
+        let key = (
+            kind_of(tree, &host),
+            present.get(&host),
+            earlier.get(&host),
+            options,
+            classes_outside_main_policy(tree, &host),
+        );
         twins.entry(key).or_default().push((position, host));
     }
     let mut twins = Vec::from_iter(twins.into_values());
