@@ -12,6 +12,11 @@ pub(super) struct Upstream {
     pub authorization: String,
 }
 
+/// With the name of the variable.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} must have the form http://HOST:PORT")]
+pub(super) struct InvalidProxy(&'static str);
+
 fn variable(name: &str) -> Option<String> {
     std::env::var(name)
         .or_else(|_| std::env::var(name.to_ascii_uppercase()))
@@ -19,16 +24,22 @@ fn variable(name: &str) -> Option<String> {
 }
 
 impl Upstream {
-    pub fn for_destination(destination: &Destination, is_tunnel: bool) -> Option<Upstream> {
-        if is_exempt(&destination.host, &variable("no_proxy").unwrap_or_default()) {
-            return None;
+    /// `None` if the destination needs no proxy.
+    pub fn for_destination(destination: &Destination, is_tunnel: bool) -> Result<Option<Upstream>, InvalidProxy> {
+        let name = if is_tunnel { "https_proxy" } else { "http_proxy" };
+        let url = variable(name).unwrap_or_default();
+        if url.is_empty() || is_exempt(&destination.host, &variable("no_proxy").unwrap_or_default()) {
+            return Ok(None);
         }
-        Upstream::parse(&variable(if is_tunnel { "https_proxy" } else { "http_proxy" })?)
+        Upstream::parse(&url).map(Some).ok_or(InvalidProxy(name))
     }
 
     /// Parses `[http://][USER:PASSWORD@]HOST[:PORT][/]`.
     fn parse(url: &str) -> Option<Upstream> {
         let rest = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
+        if rest.contains("://") {
+            return None;
+        }
         let (authorization, address) = match rest.rsplit_once('@') {
             Some((login, address)) => {
                 let encoded = STANDARD.encode(percent_decoded(login));
@@ -72,6 +83,7 @@ mod tests {
         assert_eq!(upstream.address.to_string(), "proxy.example.com:3128");
         assert_eq!(upstream.authorization, "Proxy-Authorization: Basic YW5uOnBAc3M=\r\n");
         assert_eq!(Upstream::parse(""), None);
+        assert_eq!(Upstream::parse("https://ann:x@proxy.example.com:3128"), None);
     }
 
     #[test]
