@@ -12,6 +12,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use crate::error::TestError;
 use dsau_master::checkout::{CheckoutError, Tracking};
+use dsau_policy::secret_commands::{SECRET_COMMANDS, SecretCommand};
 use dsau_transfer::fsx::is_work_file;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub(crate) struct Files {
     pub(super) objects: BTreeMap<BString, Object>,
     /// The files and directories that were left out because git ignores them.
     pub(super) ignored: Vec<BString>,
+    /// The secrets from commands, each with its command. That stands for the content of its encrypted file.
+    commands: BTreeMap<BString, String>,
 }
 
 /// The header of a file of root in an archive.
@@ -59,12 +62,15 @@ pub(crate) fn folded_paths(paths: impl IntoIterator<Item = impl ToString>) -> St
 }
 
 /// The mode of a file or directory on the master.
-fn pushed_mode(meta: &fs::Metadata, tracking: &Tracking) -> u32 {
+fn pushed_mode(path: &BString, meta: &fs::Metadata, tracking: &Tracking) -> u32 {
     let mode = meta.mode() & 0o755;
     let is_as_git_made_it = tracking
         .file_mode
         .is_some_and(|created| created & 0o444 == mode & 0o444);
-    match (is_as_git_made_it, mode & 0o100 != 0) {
+    match (
+        is_as_git_made_it || tracking.other_umask.contains(path),
+        mode & 0o100 != 0,
+    ) {
         (true, true) => 0o755,
         (true, false) => 0o644,
         (false, _) => mode,
@@ -98,7 +104,7 @@ impl Files {
                 }
 
                 let meta = entry.metadata().map_err(TestError::io("read", &entry.path()))?;
-                let mode = pushed_mode(&meta, &tracking);
+                let mode = pushed_mode(&path, &meta, &tracking);
                 if meta.is_dir() {
                     pending.push([path.as_slice(), b"/"].concat().into());
                     objects.insert(path, Object::Directory { mode });
@@ -111,7 +117,31 @@ impl Files {
             }
         }
         ignored.sort();
-        Ok(Files { dir, objects, ignored })
+        Ok(Files {
+            dir,
+            objects,
+            ignored,
+            commands: BTreeMap::new(),
+        })
+    }
+
+    /// Puts encrypted files in the place of the commands for secrets, so that they get stand-ins, and no lab runs a command. The check of
+    /// the site reports a file with errors.
+    pub(super) fn replace_secret_commands(&mut self) {
+        if self.objects.remove(BStr::new(SECRET_COMMANDS)).is_none() {
+            return;
+        }
+        let text = self.content(SECRET_COMMANDS).unwrap_or_default();
+        for secret in SecretCommand::parse_all(&text).unwrap_or_default() {
+            let path = BString::from(secret.encrypted_path());
+            for end in path.find_iter("/") {
+                self.objects
+                    .entry(path[..end].into())
+                    .or_insert(Object::Directory { mode: 0o755 });
+            }
+            self.objects.insert(path.clone(), Object::File { mode: 0o644 });
+            self.commands.insert(path, secret.command);
+        }
     }
 
     pub(super) fn get(&self, path: impl AsRef<[u8]>) -> Option<&Object> {
@@ -119,6 +149,9 @@ impl Files {
     }
 
     pub(super) fn content(&self, path: impl AsRef<[u8]>) -> Result<Vec<u8>, TestError> {
+        if let Some(command) = self.commands.get(path.as_ref().as_bstr()) {
+            return Ok(command.clone().into_bytes());
+        }
         let path = self.dir.join(path_of(path.as_ref()));
         fs::read(&path).map_err(TestError::io("read", &path))
     }
@@ -127,7 +160,7 @@ impl Files {
     pub(super) fn has_own_access(&self, path: &Path) -> bool {
         let owners = |path: &Path| path.symlink_metadata().map(|meta| (meta.uid(), meta.gid())).ok();
         let mode = match self.get(path.as_os_str().as_bytes()) {
-            Some(Object::File { mode }) => *mode,
+            Some(Object::File { mode }) if self.dir.join(path).exists() => *mode,
             _ => return false,
         };
         mode & 0o044 == 0o040 || owners(&self.dir.join(path)) != owners(&self.dir)

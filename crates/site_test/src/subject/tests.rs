@@ -347,6 +347,23 @@ fn only_hosts_that_differ_are_upgraded() {
 }
 
 #[test]
+fn no_command_for_a_secret_enters_a_lab() {
+    let commands = "'values/web/one' = 'pass show a'\n'values/database/two' = 'pass show a'\n'master_files/lb/key' = 'pass show b'";
+    let dir = site(&[("recipients", ""), ("secret-commands.toml", commands)]);
+    let scratch = tempfile::tempdir().unwrap();
+    let (_, members) = bundle(&read(&dir), "lb", scratch.path()).unwrap();
+    assert!(members.values().all(|text| !text.contains("pass show")));
+    assert_eq!(
+        stand_in(&members, "values/web/one.age"),
+        stand_in(&members, "values/database/two.age")
+    );
+    assert_ne!(
+        stand_in(&members, "values/web/one.age"),
+        stand_in(&members, "master_files/lb/key.age")
+    );
+}
+
+#[test]
 fn no_encrypted_file_enters_a_lab() {
     let dir = site(&[
         ("values/web/shop/password.age", "ciphertext"),

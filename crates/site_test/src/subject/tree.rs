@@ -49,7 +49,8 @@ impl SiteTree {
     }
 
     pub fn read(dir: &Path) -> Result<SiteTree, TestError> {
-        let files = Files::read(dir)?;
+        let mut files = Files::read(dir)?;
+        files.replace_secret_commands();
         let mut listed = Vec::new();
         if files.get("inputs/cfrun.hosts").is_some() {
             listed = CfrunHosts::read(&files.dir.join("inputs/cfrun.hosts"))
