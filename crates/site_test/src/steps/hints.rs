@@ -4,7 +4,7 @@ use crate::report::Failure;
 use crate::subject::folded_paths;
 
 /// The signs of each cause, in lower case and separated by `|`, with its hint.
-const CAUSES: [(&str, &str); 4] = [
+const CAUSES: [(&str, &str); 6] = [
     (
         "name resolution|resolve host|resolving '|resolve '|name or service not known|no such host|getaddrinfo|host not found|\
          no route to host|network is unreachable|host is unreachable",
@@ -15,6 +15,14 @@ const CAUSES: [(&str, &str); 4] = [
         "a test host has no IPv6, and another address unless addresses in tests/cftest.toml gives it its own",
     ),
     (
+        "ping_group_range",
+        "a container lacks the high group IDs; a file in tests/stand-ins can leave this setting out",
+    ),
+    (
+        "no such service is installed|status 127|command not found",
+        "the image is minimal; what real hosts have from the start needs a rule of packages:, or tests/prepare.sh",
+    ),
+    (
         "chown: |setresuid|setresgid|setgroups",
         "a user or group ID above 65,535 that no rule names needs ids in tests/cftest.toml",
     ),
@@ -22,7 +30,7 @@ const CAUSES: [(&str, &str); 4] = [
         "operation not permitted|operation not supported|read-only file system|no such device|resource busy|inappropriate ioctl|\
          function not implemented|/dev/|/proc/sys|/sys/|/lib/modules|/boot/|/nice|/oom_adjust|/limits|/ioprio|/setscheduler|/cpuaffinity|\
          /capabilities|/namespace|/apparmor|/cgroup|unknown device type|\
-         mount: |losetup: |sysctl: |hostnamectl|timedatectl",
+         asserts failed|mount: |losetup: |sysctl: |hostnamectl|timedatectl",
         "if this needs a real machine, put the rule under !dsau_test::",
     ),
 ];
@@ -84,6 +92,7 @@ mod tests {
                 "bind() to 192.0.2.7:80 failed (99: Cannot assign requested address)",
                 Some("addresses"),
             ),
+            ("Service cron: no such service is installed", Some("minimal")),
             ("/etc/licence has expired", Some("tests/stand-ins")),
             ("FATAL: password authentication failed", Some("tests/stand-ins")),
             ("nginx -t >/dev/null: unknown directive", None),

@@ -166,7 +166,10 @@ impl Steps<'_> {
                 remarks.clear();
                 for (unit, loss) in self.read_units(machine)?.lost_since(before, host) {
                     match loss {
-                        Loss::Fault => failures.push(self.lost_unit(host, machine, unit, &what)),
+                        Loss::Fault if before.is_daemon(unit) => {
+                            failures.push(self.lost_daemon(host, machine, unit, &what))
+                        }
+                        Loss::Fault => failures.push(self.unit_failure(host, machine, unit, &what)),
                         Loss::Remark => remarks.push(unit),
                     }
                 }
@@ -183,7 +186,7 @@ impl Steps<'_> {
         Ok(failures)
     }
 
-    fn lost_unit(&self, host: &HostPlan, machine: &Machine, unit: &str, what: &str) -> Failure {
+    fn lost_daemon(&self, host: &HostPlan, machine: &Machine, unit: &str, what: &str) -> Failure {
         let hint = format!(
             "no rule names it; in services:, '{unit}' keeps it running, and '{unit} state=stopped' keeps it off"
         );

@@ -56,6 +56,10 @@ impl Units {
             .collect()
     }
 
+    pub(super) fn is_daemon(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|unit| is_daemon(name, unit))
+    }
+
     fn state(&self, name: &str) -> &str {
         self.0.get(name).map_or("inactive", |unit| unit.text("ActiveState"))
     }

@@ -39,10 +39,15 @@ const UNIT_SETTINGS: &str = "IPAddress IPIngress IPEgress SocketBind RestrictNet
 
 /// The daemons of these files read them, and act only later.
 const JOBS: &str = "/etc/cron /etc/anacrontab /var/spool/cron /etc/logrotate";
+/// systemd reports the mistakes in these files only to the log of the kernel.
+const EARLY_SETTINGS: &str = "/etc/systemd/system.conf /etc/systemd/journald.conf";
 
 /// Why a file may have no effect in a test.
 fn need_of_path(path: &[u8]) -> Option<String> {
     let is_among = |starts: &str| starts.split(' ').any(|start| path.starts_with(start.as_bytes()));
+    if is_among(EARLY_SETTINGS) {
+        return Some("a container does not show what systemd ignores there".into());
+    }
     if is_among(JOBS) {
         return Some("a test does not wait for scheduled jobs".into());
     }

@@ -1,6 +1,6 @@
-//! Whether two hosts get the same, apart from their own names and addresses.
+//! What a host gets: which other hosts it names, and whether it is the same for two hosts, apart from their own names and addresses.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use bstr::{BString, ByteSlice};
 
@@ -31,6 +31,45 @@ pub(super) fn rule_text(rule: &Rule, context: &Context) -> BString {
     }
     text.extend(context.expand(format!(" {:?}", rule.body).as_bytes().as_bstr()).iter());
     text
+}
+
+/// The words of a text that may be names or addresses of hosts.
+fn words_in(text: &[u8], words: &mut BTreeSet<String>) {
+    let is_separator = |character: char| !character.is_ascii_alphanumeric() && !"-_.".contains(character);
+    for line in text.lines().filter(|line| !line.trim_start().starts_with(b"#")) {
+        for word in line.fields_with(is_separator) {
+            // The check puts this placeholder where a template has the address of a member.
+            let word = word.strip_prefix(b"address-of-").unwrap_or(word);
+            words.insert(
+                word.trim_end_with(|character| character == '.')
+                    .to_str_lossy()
+                    .to_ascii_lowercase(),
+            );
+        }
+    }
+}
+
+/// The other hosts that the templates or rules of a host name, as members of a group or directly.
+pub(super) fn hosts_named_by(tree: &SiteTree, host: &str, summary: &HostSummary) -> Vec<String> {
+    let mut words = BTreeSet::new();
+    for content in summary.files.iter().filter_map(|file| file.rendered.as_ref()) {
+        words_in(content, &mut words);
+    }
+    for rule in summary.rules.iter().filter(|rule| rule.origin.is_some()) {
+        words_in(&rule_text(rule, &summary.context), &mut words);
+    }
+
+    let is_named = |name: &str| words.contains(&name.to_ascii_lowercase());
+    tree.listed
+        .iter()
+        .filter(|other| other.name != host && other.name != tree.master)
+        .filter(|other| {
+            is_named(&other.name)
+                || is_named(HostName::new(&other.name).short())
+                || other.aliases.iter().any(|alias| is_named(alias))
+        })
+        .map(|other| other.name.clone())
+        .collect()
 }
 
 /// The classes of a host that update.conf and cfservd.conf name, each with its file. The check tells no hosts apart by them.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bstr::{BString, ByteSlice};
 
-use super::likeness::rule_text;
+use super::likeness::hosts_named_by;
 use super::selection::{folded, kind_of};
 use super::tree::{PREPARE, STAND_INS, SiteTree, TESTS};
 use super::{ignored, left_out};
@@ -61,45 +61,6 @@ pub(crate) struct Plan {
     /// An archive with the directories of tests, without their stand-ins.
     pub tests: Vec<u8>,
     pub untested: Vec<String>,
-}
-
-/// The words of a text that may be names or addresses of hosts.
-fn words_in(text: &[u8], words: &mut BTreeSet<String>) {
-    let is_separator = |character: char| !character.is_ascii_alphanumeric() && !"-_.".contains(character);
-    for line in text.lines().filter(|line| !line.trim_start().starts_with(b"#")) {
-        for word in line.fields_with(is_separator) {
-            // The check puts this placeholder where a template has the address of a member.
-            let word = word.strip_prefix(b"address-of-").unwrap_or(word);
-            words.insert(
-                word.trim_end_with(|character| character == '.')
-                    .to_str_lossy()
-                    .to_ascii_lowercase(),
-            );
-        }
-    }
-}
-
-/// The other hosts that the templates or rules of a host name, as members of a group or directly.
-fn named_hosts(tree: &SiteTree, host: &str, summary: &HostSummary) -> Vec<String> {
-    let mut words = BTreeSet::new();
-    for content in summary.files.iter().filter_map(|file| file.rendered.as_ref()) {
-        words_in(content, &mut words);
-    }
-    for rule in summary.rules.iter().filter(|rule| rule.origin.is_some()) {
-        words_in(&rule_text(rule, &summary.context), &mut words);
-    }
-
-    let is_named = |name: &str| words.contains(&name.to_ascii_lowercase());
-    tree.listed
-        .iter()
-        .filter(|other| other.name != host && other.name != tree.master)
-        .filter(|other| {
-            is_named(&other.name)
-                || is_named(HostName::new(&other.name).short())
-                || other.aliases.iter().any(|alias| is_named(alias))
-        })
-        .map(|other| other.name.clone())
-        .collect()
 }
 
 /// The user and group IDs that the rules of a host name.
@@ -210,7 +171,7 @@ impl Plan {
         let mut pending = VecDeque::from_iter(started.clone());
         while let Some(host) = pending.pop_front() {
             let summary = tree.site.summary(&host);
-            let named = named_hosts(tree, &host, &summary);
+            let named = hosts_named_by(tree, &host, &summary);
             for other in &named {
                 if started.contains(other) || absent.contains(other) {
                     continue;

@@ -6,17 +6,17 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use bstr::{BString, ByteSlice};
+use bstr::{BStr, BString, ByteSlice};
 
 use super::files::{Object, folded_paths, path_of};
-use super::likeness::{Fingerprint, HostNames, Part, classes_outside_main_policy, parts};
+use super::likeness::{Fingerprint, HostNames, Part, classes_outside_main_policy, hosts_named_by, parts};
 use super::tree::{MASTER_FILES, PREPARE, SiteTree};
 use crate::error::TestError;
 use dsau_base::hosts::{GroupName, GroupText, Host, HostName, ListError, ListSources, expand_with, fold};
 use dsau_base::text::did_you_mean;
 use dsau_master::names::find_listed;
-use dsau_policy::Section;
 use dsau_policy::role_paths::ROLES;
+use dsau_policy::{Rule, Section};
 use dsau_site_check::HostSummary;
 
 /// Of one kind, only this many variants are tried.
@@ -41,7 +41,7 @@ struct Variant {
     parts: BTreeSet<(String, String)>,
     /// With `--since`: the files of the site from which something else reaches it than before.
     changed: BTreeSet<String>,
-    /// Whether it has a rule that may rely on the files, packages or accounts of other rules.
+    /// Whether its groups give it a rule that may rely on the files, packages or accounts of other rules.
     has_dependent_rules: bool,
 }
 
@@ -301,19 +301,35 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Var
     twins.sort();
 
     let names = HostNames::of(tree);
-    let mut kinds = BTreeMap::<_, Vec<Variant>>::new();
+    let mut changes = BTreeMap::new();
+    let mut states = Vec::new();
     for hosts in twins {
         let hosts: Vec<_> = hosts.into_iter().map(|(_, host)| host).collect();
-        let host = &hosts[0];
-        let summary = tree.site.summary(host);
-        let parts = parts(tree, host, &summary, &names);
-        let (mut history, changed) = comparison
-            .map(|comparison| comparison.differences(host, (&summary, &parts), &names))
+        let summary = tree.site.summary(&hosts[0]);
+        let parts = parts(tree, &hosts[0], &summary, &names);
+        let (history, changed) = comparison
+            .map(|comparison| comparison.differences(&hosts[0], (&summary, &parts), &names))
             .unwrap_or_default();
+        changes.extend(hosts.iter().map(|host| (host.clone(), changed.clone())));
+        states.push((hosts, summary, parts, history, changed));
+    }
+
+    let mut kinds = BTreeMap::<_, Vec<Variant>>::new();
+    for (hosts, summary, parts, mut history, mut changed) in states {
+        let host = &hosts[0];
+        // The scripts of a host may use the hosts that it names, so their changes concern it too.
+        let has_scripts = |dir: &String| tree.scripts(dir).is_ok_and(|scripts| !scripts.is_empty());
+        if comparison.is_some() && changed.is_empty() && tree.test_directories(host).iter().any(has_scripts) {
+            let named = hosts_named_by(tree, host, &summary);
+            changed.extend(named.iter().filter_map(|other| changes.get(other)).flatten().cloned());
+        }
         if comparison.is_some() && changed.is_empty() {
             continue;
         }
 
+        let groups = tree.site.outline().groups();
+        let is_by_name = |class: &&BStr| *class == "any" || groups.contains(&*class.to_str_lossy());
+        let is_dependent = |rule: &Rule| DEPENDENT.contains(&rule.section) && rule.class.names().iter().all(is_by_name);
         history.extend(changed.iter().map(|file| Part {
             source: file.clone(),
             name: file.clone(),
@@ -329,7 +345,7 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Var
             None => variants.push(Variant {
                 parts: parts.into_iter().map(|part| (part.source, part.name)).collect(),
                 hosts,
-                has_dependent_rules: summary.rules.iter().any(|rule| DEPENDENT.contains(&rule.section)),
+                has_dependent_rules: summary.rules.iter().any(is_dependent),
                 fingerprint,
                 changed,
             }),

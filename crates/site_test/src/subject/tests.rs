@@ -165,6 +165,12 @@ fn hosts_are_alike_only_if_they_get_the_same() {
         ),
         ("services: any:: app", "README.md", "", &["web1", "master"]),
         ("services: any:: app", "tests/prepare.sh", "", &["web1"]),
+        (
+            "shellcommands: !from_cfexecd:: \"/bin/true\"",
+            "README.md",
+            "",
+            &["web1"],
+        ),
         ("directories: master:: /srv/a", "README.md", "", &["web1", "master"]),
     ] {
         let (hosts, _) = tried(&[("inputs/cfagent.conf", &policy(more)), (path, text)], None);
@@ -259,6 +265,15 @@ fn since_compares_contents_settings_and_order() {
         hosts.is_empty() && lines.starts_with("values/db/key.age: it has changed"),
         "{lines}"
     );
+}
+
+#[test]
+fn scripts_of_a_host_follow_the_hosts_that_it_names() {
+    let script = ("tests/balancer/page.sh", "true");
+    let earlier = site(&[script]);
+    let present = site(&[script, ("values/web3.toml", "port = 1")]);
+    let selection = select(&read(&present), &[], Some(&read(&earlier))).unwrap();
+    assert_eq!(selection.hosts, ["web3", "lb"]);
 }
 
 #[test]

@@ -48,11 +48,11 @@ verify)
     done
     ;;
 survey)
-    # Prints records that end in a null byte: the system, the classes, the warnings of this boot, and the times of access and change of
+    # Prints records that end in a null byte: the system, the classes, the warnings of this boot and of sudo, and the times of access and change of
     # each file of standard input.
     sed -n 's/^PRETTY_NAME=//p' /etc/os-release | tr -d '"'
     printf '\0%s\0' "$(cfagent -q -w -Q allclasses </dev/null | sed -n 's/^allclasses=.*=//p')"
-    printf '%s\0' "$(journalctl --boot --quiet --priority=warning --output=cat --lines=1000)"
+    printf '%s\0' "$(journalctl --boot --quiet --priority=warning --output=cat --lines=1000; visudo -c 2>&1 | grep -v ': parsed OK')"
     xargs -0 -r sh -c 'find "$@" -maxdepth 0 -type f -printf "%A@ %C@ %p\0"' sh 2>/dev/null || :
     ;;
 lend-key)
@@ -91,6 +91,8 @@ journal)
     # The rule may name an alias of the unit, and the work may be that of its instances, as with postgresql@15-main.
     unit=$(systemctl show -P Id -- "$2")
     journalctl --boot --quiet --no-pager --no-hostname --lines "$3" --unit "$unit" --unit "${unit%.*}@*"
+    # So early in a boot, its messages do not reach the journal.
+    [ "$unit" != systemd-sysctl.service ] || SYSTEMD_LOG_TARGET=console /lib/systemd/systemd-sysctl 2>&1 | grep -v ignoring || :
     ;;
 changed-files) find /etc /usr/local /opt /srv /root /home -xdev ! -type d -cnewer /run/cftest-mark 2>/dev/null || : ;;
 script)
