@@ -52,6 +52,17 @@ fn size_of(dir: &Path) -> u64 {
     fs::read_dir(dir).into_iter().flatten().flatten().map(size).sum()
 }
 
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// The ref of a role, if it is the whole ID of a commit. A download has the key `commit` for that.
+fn commit_as_ref(download: &Download) -> Option<String> {
+    let name = download.reference.as_deref()?;
+    let is_id = matches!(name.len(), 40 | 64) && is_hex(name);
+    (is_id && !download.pos.file.ends_with(DOWNLOAD_SUFFIX)).then(|| name.to_ascii_lowercase())
+}
+
 impl Repository {
     fn start(&self, words: &[&str], input: Stdio, output: Stdio) -> Result<Running, DownloadError> {
         let settings = [
@@ -117,6 +128,9 @@ impl Repository {
             // Only a download has the key `commit`.
             (None, _) if download.pos.file.ends_with(DOWNLOAD_SUFFIX) => Err(missing()
                 .hint("push it to that repository; the ID of a commit belongs in commit, and its branch in ref")),
+            (None, _) if is_hex(name) => {
+                Err(missing().hint("to name a commit, write its whole ID, as 'git rev-parse' prints it"))
+            }
             (None, _) => Err(missing().hint("push it to that repository")),
             _ => Err(DownloadError::new(format_args!("{name} is both a tag and a branch"))
                 .hint(format!("write refs/tags/{name} or refs/heads/{name}"))),
@@ -131,6 +145,10 @@ impl Repository {
         earlier: Option<&str>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<String, DownloadError> {
+        if let Some(id) = commit_as_ref(download) {
+            return self.fetch_by_id(download, id, progress);
+        }
+
         let (name, tip) = self.look_up(download, progress)?;
         let wanted = pin.unwrap_or(&tip);
         let repin = format!("if you expect this content, run 'cfrun --pin {}'", download.pos.file);
@@ -141,19 +159,7 @@ impl Repository {
             return Err(DownloadError::new(format_args!("wrong commit: the tag {tag} names {tip}")).hint(repin));
         }
 
-        // The length of an ID tells which hash the remote repository uses. git before 2.27 lacks the option.
-        let mut init = vec![
-            "-c",
-            "init.defaultObjectFormat=sha1",
-            "init",
-            "--quiet",
-            "--bare",
-            "--template=",
-        ];
-        if tip.len() == 64 {
-            init.push("--object-format=sha256");
-        }
-        self.ask(&init, progress)?;
+        self.init(&tip)?;
 
         // If the tip is wanted, one commit is enough. An older commit can only be reached through the whole history.
         let refspec = format!("+{name}:{FETCHED}");
@@ -177,6 +183,50 @@ impl Repository {
             return Err(DownloadError::new(format_args!("wrong commit: {name} does not contain {wanted}")).hint(repin));
         }
         Ok(wanted.into())
+    }
+
+    /// Only the branches and tags are searched. A server may also deliver the commits of other people's forks by their IDs.
+    fn fetch_by_id(
+        &self,
+        download: &Download,
+        id: String,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<String, DownloadError> {
+        self.init(&id)?;
+        let refspecs = ["+refs/heads/*:refs/remotes/heads/*", "+refs/tags/*:refs/remotes/tags/*"];
+        let words = [
+            &["fetch", "--quiet", "--no-tags", "--", &download.address][..],
+            &refspecs,
+        ]
+        .concat();
+        self.ask(&words, progress).map_err(DownloadError::unavailable)?;
+
+        let is_commit = self
+            .ask(&["cat-file", "-t", &id], progress)
+            .is_ok_and(|kind| kind == "commit");
+        if !is_commit {
+            let error = DownloadError::new(format_args!("no branch or tag has the commit {id}"));
+            return Err(error.hint("push it to that repository"));
+        }
+        self.ask(&["update-ref", FETCHED, &id], progress)?;
+        Ok(id)
+    }
+
+    /// Creates the repository for the hash to which `id` belongs.
+    fn init(&self, id: &str) -> Result<(), DownloadError> {
+        // The length of an ID tells which hash the remote repository uses. git before 2.27 lacks the option.
+        let mut init = vec![
+            "-c",
+            "init.defaultObjectFormat=sha1",
+            "init",
+            "--quiet",
+            "--bare",
+            "--template=",
+        ];
+        if id.len() == 64 {
+            init.push("--object-format=sha256");
+        }
+        self.ask(&init, &mut |_| {}).map(drop)
     }
 
     /// Whether the fetched history has this commit.

@@ -51,7 +51,7 @@ pub enum RoleError {
     Unusable { path: BString, why: &'static str },
     #[error("the role is larger than {} MiB", MAX_ROLE >> 20)]
     TooLarge,
-    #[error("it comes from the library, which has no refs")]
+    #[error("it comes from the library, which has no refs and no address")]
     NotFromGit,
 
     #[error("the copy has local edits")]

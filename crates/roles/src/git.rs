@@ -20,6 +20,24 @@ pub struct Repository {
     fetched: GitTree,
 }
 
+/// The parts of a source that take the place of the recorded ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NewSource<'a> {
+    pub address: Option<&'a str>,
+    pub reference: Option<&'a str>,
+    pub path: Option<&'a str>,
+}
+
+/// A path on this machine becomes absolute.
+fn recorded_address(address: &str) -> String {
+    let local = Path::new(address).canonicalize().ok();
+    local.as_deref().and_then(Path::to_str).unwrap_or(address).into()
+}
+
+fn recorded_path(path: &str) -> String {
+    Vec::from_iter(path.split('/').filter(|name| !matches!(*name, "" | "."))).join("/")
+}
+
 /// `path` with a final slash, unless it is empty.
 fn prefix(path: &str) -> String {
     if path.is_empty() {
@@ -50,17 +68,14 @@ fn download(address: &str, reference: Option<&str>) -> Result<Download, RoleErro
 }
 
 impl Repository {
-    /// Fetches the directory `path` from the tip of a tag or branch. The address may also be a relative path on this machine.
+    /// Fetches the directory `path` from a tag, a branch or a commit. The address may also be a relative path on this machine.
     pub fn fetch(address: &str, reference: Option<&str>, path: &str) -> Result<Repository, RoleError> {
-        let local = Path::new(address).canonicalize().ok();
-        let names = Vec::from_iter(path.split('/').filter(|name| !matches!(*name, "" | ".")));
-        let source = GitSource {
-            address: local.as_deref().and_then(Path::to_str).unwrap_or(address).into(),
+        Repository::follow(GitSource {
+            address: recorded_address(address),
             reference: reference.map(String::from),
-            path: names.join("/"),
+            path: recorded_path(path),
             commit: String::new(),
-        };
-        Repository::follow(source)
+        })
     }
 
     /// Fetches the tip of the source, and finds out whether its history has the commit of the source, if that is set.
@@ -80,9 +95,14 @@ impl Repository {
     }
 
     /// The role that a copy with this source would be updated to.
-    pub(crate) fn upstream(name: &str, source: GitSource) -> Result<Upstream, RoleError> {
-        let repository = Repository::follow(source)?;
-        if !repository.is_one_role() {
+    pub(crate) fn upstream(name: &str, source: GitSource, new: NewSource<'_>) -> Result<Upstream, RoleError> {
+        let repository = Repository::follow(GitSource {
+            address: new.address.map_or(source.address, recorded_address),
+            reference: new.reference.map(String::from).or(source.reference),
+            path: new.path.map_or(source.path, recorded_path),
+            commit: source.commit,
+        })?;
+        if new.path.is_none() && !repository.is_one_role() {
             return Err(repository.missing());
         }
         Ok(Upstream {

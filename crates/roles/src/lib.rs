@@ -34,7 +34,7 @@ mod values;
 mod writer;
 
 pub use error::RoleError;
-pub use git::Repository;
+pub use git::{NewSource, Repository};
 pub use library::{Library, PackagedFile, unreleased};
 pub use record::{GitSource, RECORD, Record, Upstream};
 pub use site::{Site, SiteRole, State};

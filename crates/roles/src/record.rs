@@ -4,9 +4,10 @@
 //! releases. Keys that a later release may add are skipped.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 
-use bstr::{ByteSlice, ByteVec};
+use bstr::{BString, ByteSlice, ByteVec};
 
 use crate::error::RoleError;
 use crate::tree::{Digest, Digests, MAX_ROLE, Object, Tree};
@@ -18,7 +19,7 @@ pub const RECORD: &str = ".cfrole";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GitSource {
     pub address: String,
-    /// A tag or branch; `None` for the default branch.
+    /// A tag, a branch or the ID of a commit; `None` for the default branch.
     pub reference: Option<String>,
     /// The directory of the role in the repository; empty for its top.
     pub path: String,
@@ -40,6 +41,8 @@ pub struct Record {
     /// `None` for a role of the library.
     pub git: Option<GitSource>,
     pub(crate) digests: Digests,
+    /// For each text with a CRLF line end, the digest of its exact bytes. Version 0.7 has not recorded these.
+    pub(crate) crlf: BTreeMap<BString, String>,
 }
 
 impl Record {
@@ -84,6 +87,10 @@ impl Record {
         }
 
         match key {
+            "crlf" => {
+                let (hex, path) = value.split_once(' ')?;
+                self.crlf.insert(Vec::unescape_bytes(path).into(), hex.into());
+            }
             "role" => self.name = value.into(),
             "version" => self.version = Some(value.into()),
             "git" => self.git.get_or_insert_default().address = value.into(),
@@ -124,15 +131,22 @@ impl fmt::Display for Record {
         }
 
         for (path, digest) in &self.digests {
-            // Only printable ASCII is written, so that no name can end its line.
-            let escaped = path.iter().map(|&byte| match byte {
-                b'!'..=b'~' if byte != b'\\' => char::from(byte).to_string(),
-                _ => format!("\\x{byte:02X}"),
-            });
-            writeln!(f, "{} {} {}", digest.kind, digest.hex, String::from_iter(escaped))?;
+            writeln!(f, "{} {} {}", digest.kind, digest.hex, escaped(path))?;
+        }
+        for (path, hex) in &self.crlf {
+            writeln!(f, "crlf {hex} {}", escaped(path))?;
         }
         Ok(())
     }
+}
+
+/// Only printable ASCII is written, so that no name can end its line.
+fn escaped(path: &[u8]) -> String {
+    let escape = |&byte: &u8| match byte {
+        b'!'..=b'~' if byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02X}"),
+    };
+    path.iter().map(escape).collect()
 }
 
 /// A role as its source has it now.
@@ -168,6 +182,7 @@ impl Upstream {
             version: tree.version(),
             git,
             digests: tree.digests(),
+            crlf: tree.crlf_digests(),
         };
         Ok(Upstream {
             record,

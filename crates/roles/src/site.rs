@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use crate::base::Base;
 use crate::directory::Directory;
 use crate::error::RoleError;
-use crate::git::Repository;
+use crate::git::{NewSource, Repository};
 use crate::library::{Library, is_role_name, role_names};
-use crate::record::{GitSource, RECORD, Record, Upstream, is_older};
+use crate::record::{RECORD, Record, Upstream, is_older};
 use crate::tree::{Digests, Tree};
 use dsau_policy::role_paths::{ROLE_RULES, ROLES};
 
@@ -182,18 +182,12 @@ impl SiteRole {
         }
     }
 
-    /// Reads the role from the library, or fetches it. `reference` takes the place of the recorded tag or branch.
-    pub fn upstream(&self, library: &Library, reference: Option<&str>) -> Result<Upstream, RoleError> {
+    /// Reads the role from the library, or fetches it.
+    pub fn upstream(&self, library: &Library, new: NewSource<'_>) -> Result<Upstream, RoleError> {
         let origin = self.origin().ok_or(RoleError::Own)?;
         match &origin.git {
-            Some(git) => {
-                let source = GitSource {
-                    reference: reference.map(String::from).or(git.reference.clone()),
-                    ..git.clone()
-                };
-                Repository::upstream(&origin.name, source)
-            }
-            None if reference.is_some() => Err(RoleError::NotFromGit),
+            Some(git) => Repository::upstream(&origin.name, git.clone(), new),
+            None if new != NewSource::default() => Err(RoleError::NotFromGit),
             None => library.role(&origin.name)?.ok_or(RoleError::NotInLibrary),
         }
     }

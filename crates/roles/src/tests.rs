@@ -137,7 +137,7 @@ fn edit_during_the_update_stays() {
     let site = site_in(dir.path());
     let library = library(TWO);
     let role = site.role("web", &library).unwrap().unwrap();
-    let upstream = role.upstream(&library, None).unwrap();
+    let upstream = role.upstream(&library, NewSource::default()).unwrap();
     let update = role.plan(upstream, OnEdits::Refuse, false).unwrap();
 
     fs::write(role.path.join("old"), "edited").unwrap();
@@ -156,7 +156,11 @@ fn local_directory_conflicts_with_a_new_file() {
 
     let library = library(TWO);
     let role = site.role("web", &library).unwrap().unwrap();
-    let planned = role.plan(role.upstream(&library, None).unwrap(), OnEdits::Merge, false);
+    let planned = role.plan(
+        role.upstream(&library, NewSource::default()).unwrap(),
+        OnEdits::Merge { resolved: &[] },
+        false,
+    );
     assert!(matches!(planned, Err(RoleError::Conflict(paths)) if paths == [(Change::Added, "new/mine".into())]));
 }
 

@@ -1,6 +1,7 @@
 //! The files of one version of a role, and what counts as a difference.
 //!
 //! Only what survives a clone counts: the paths, the contents apart from CRLF line ends, the execute bit, and the targets of links.
+//! Line ends do count between two versions of a source, which no clone has converted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -121,6 +122,17 @@ impl Tree {
             .iter()
             .map(|(path, object)| (path.clone(), digest(object)))
             .collect()
+    }
+
+    /// The digests of the exact bytes of the texts that have a CRLF line end.
+    pub(crate) fn crlf_digests(&self) -> BTreeMap<BString, String> {
+        let digest = |(path, object): (&BString, &Object)| match object {
+            Object::File { content, .. } if *content != object.normalized() => {
+                Some((path.clone(), hex(&blake3(content)[..16])))
+            }
+            _ => None,
+        };
+        self.objects.iter().filter_map(digest).collect()
     }
 
     pub(crate) fn content(&self, path: &str) -> Option<&[u8]> {

@@ -1,7 +1,10 @@
 //! What an update changes, and when it is refused.
 
+use std::collections::BTreeSet;
+
 use bstr::BString;
 
+use crate::base::Base;
 use crate::error::RoleError;
 use crate::record::{Record, Upstream};
 use crate::site::SiteRole;
@@ -21,10 +24,12 @@ pub struct Difference {
 
 /// What an update does with local edits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnEdits {
+pub enum OnEdits<'a> {
     Refuse,
-    /// They stay, unless upstream has changed the same path.
-    Merge,
+    /// They stay. Upstream must not have changed the same path, unless that is one of these, which were merged by hand.
+    Merge {
+        resolved: &'a [BString],
+    },
     /// The copy is saved beside the role, and replaced.
     Replace,
 }
@@ -54,13 +59,40 @@ impl SiteRole {
     pub fn differences(&self, upstream: &Upstream) -> Result<Vec<Difference>, RoleError> {
         let base = self.base.as_ref().ok_or(RoleError::Own)?;
         let new = &upstream.record.digests;
+        let new_line_ends = self.new_line_ends(base, upstream);
+        let mut changes = changes(&self.digests, new);
+        for path in &new_line_ends {
+            changes.entry(path.clone()).or_insert(Change::Changed);
+        }
+
         let difference = |(path, change): (BString, Change)| Difference {
             edit: base.edits.get(&path).copied(),
-            is_update: base.record.digests.get(&path) != new.get(&path) || base.leftovers.contains(&path),
+            is_update: base.record.digests.get(&path) != new.get(&path)
+                || base.leftovers.contains(&path)
+                || new_line_ends.contains(&path),
             change,
             path,
         };
-        Ok(changes(&self.digests, new).into_iter().map(difference).collect())
+        Ok(changes.into_iter().map(difference).collect())
+    }
+
+    /// The files whose line ends the source has changed, and which the copy does not have in that form.
+    fn new_line_ends(&self, base: &Base, upstream: &Upstream) -> BTreeSet<BString> {
+        let new = &upstream.record;
+        let mut old = base.record.crlf.clone();
+        // A record of version 0.7 lacks the line ends. An unedited file still has them, unless git has converted the whole clone.
+        let is_converted = self.directory.record.as_ref().is_none_or(|text| text.contains(&b'\r'));
+        if old.is_empty() && !is_converted && base.record.git != new.git {
+            old = self.tree().crlf_digests();
+            old.retain(|path, _| !base.edits.contains_key(path));
+        }
+
+        old.keys()
+            .chain(new.crlf.keys())
+            .filter(|path| old.get(*path) != new.crlf.get(*path))
+            .filter(|path| self.tree().objects.get(*path) != upstream.tree.objects.get(*path))
+            .cloned()
+            .collect()
     }
 
     /// Fails for a role that no update applies to. This needs no upstream version, so the caller can ask before it fetches one.
@@ -68,7 +100,7 @@ impl SiteRole {
         self.updatable().map(drop)
     }
 
-    pub fn plan(&self, upstream: Upstream, on_edits: OnEdits, allows_older: bool) -> Result<Update, RoleError> {
+    pub fn plan(&self, upstream: Upstream, on_edits: OnEdits<'_>, allows_older: bool) -> Result<Update, RoleError> {
         self.check_updatable()?;
         let differences = self.differences(&upstream)?;
         let local_edits = edits(differences.iter());
@@ -93,7 +125,11 @@ impl SiteRole {
             tree.description()?;
         }
         if is_needed && keeps_edits {
-            self.merge(&differences, &mut tree)?;
+            let resolved = match on_edits {
+                OnEdits::Merge { resolved } => resolved,
+                _ => &[],
+            };
+            self.merge(&differences, resolved, &mut tree)?;
         }
 
         Ok(Update {
@@ -108,14 +144,14 @@ impl SiteRole {
 
     /// A commit that changes nothing in the role is no reason to change the site.
     fn has_outdated_record(&self, new: &Record) -> bool {
-        let reference = |record: &Record| record.git.as_ref().and_then(|git| git.reference.clone());
+        let source = |record: &Record| record.git.clone().map(|git| (git.address, git.reference, git.path));
         self.recorded
             .as_ref()
-            .is_some_and(|old| old.digests != new.digests || reference(old) != reference(new))
+            .is_some_and(|old| old.digests != new.digests || source(old) != source(new))
     }
 
     /// Repeats the local edits in `tree`. Whole files are merged, never lines, because only the digests of the base are known.
-    fn merge(&self, differences: &[Difference], tree: &mut Tree) -> Result<(), RoleError> {
+    fn merge(&self, differences: &[Difference], resolved: &[BString], tree: &mut Tree) -> Result<(), RoleError> {
         let edited = || differences.iter().filter(|difference| difference.edit.is_some());
         for difference in edited() {
             match self.tree().objects.get(&difference.path) {
@@ -125,7 +161,7 @@ impl SiteRole {
         }
 
         let is_conflict = |difference: &&Difference| match tree.objects.get(&difference.path) {
-            _ if difference.is_update => true,
+            _ if difference.is_update && !resolved.contains(&difference.path) => true,
             Some(object) => *object == Object::Unread || tree.obstructs(difference.path.as_ref()),
             None => false,
         };

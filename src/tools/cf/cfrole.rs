@@ -5,6 +5,7 @@ mod context;
 mod diff;
 mod list;
 mod show;
+mod source;
 mod update;
 
 use std::ffi::OsString;

@@ -65,6 +65,33 @@ fn each_kind_of_edit_is_refused_and_merged() {
 }
 
 #[test]
+fn conflict_is_resolved_by_hand() {
+    let workspace = Workspace::outdated();
+    workspace.sh("cd roles/web; echo mine >>role.cf; echo mine >>files/etc/old/web.conf.cftemplate");
+    workspace
+        .cfrole("update --merge")
+        .code(1)
+        .stderr(contains("--resolved FILE web"));
+    workspace.sh("echo '# more' >>roles/web/role.cf");
+    workspace
+        .cfrole("update --resolved role.cf web")
+        .code(1)
+        .stderr(contains("update\n    changed files/etc/old/web.conf.cftemplate\n "));
+    workspace.cfrole("update --resolved role.cf web api").code(2);
+
+    workspace
+        .cfrole("update --resolved role.cf --resolved roles/web/files/etc/old/web.conf.cftemplate web")
+        .success()
+        .stdout(contains("kept    role.cf"));
+    assert_eq!(workspace.sh("cat roles/web/role.cf"), "# rules\nmine\n# more\n");
+    workspace.sh("cd roles/web; grep 2.0 role.toml; grep mine files/etc/old/*; test -d files/etc/new");
+    workspace
+        .cfrole("update")
+        .success()
+        .stderr(contains("nothing to update"));
+}
+
+#[test]
 fn conflict_needs_force_which_saves_the_copy() {
     let workspace = Workspace::outdated();
     workspace.sh("echo mine >>roles/web/role.cf; mkfifo roles/web/pipe; mkdir roles/web.~1~");

@@ -9,7 +9,7 @@ pub(super) struct Options {
     /// Take the roles from this git repository instead of the library
     #[arg(long, value_name = "URL")]
     git: Option<String>,
-    /// The tag or branch [default: the default branch]
+    /// The tag, branch or commit [default: the default branch]
     #[arg(long = "ref", value_name = "REF", requires = "git")]
     reference: Option<String>,
     /// The directory in the repository that is the role, or has the roles [default: its top]

@@ -163,6 +163,7 @@ impl Context {
             ],
             RoleError::Conflict(_) => vec![
                 format!("'cfrole diff {name}' compares the files"),
+                format!("merge each by hand, and then run 'cfrole update --resolved FILE {name}'"),
                 force,
                 overrides.into(),
             ],
@@ -170,7 +171,7 @@ impl Context {
                 vec![format!("'cfrole update --allow-older {name}' takes it nevertheless")]
             }
             RoleError::Exists(_) => vec![format!(
-                "'cfrole update {name}' updates a copy; to replace anything else, move it away first"
+                "'cfrole update {name}' updates a copy, also from a new address with --git; to replace anything else, move it away first"
             )],
             RoleError::Own => vec![format!(
                 "to replace it, move it out of the site, and run 'cfrole add {name}'"
@@ -187,6 +188,9 @@ impl Context {
             }
             RoleError::NotInRepository { found, .. } if !found.is_empty() => {
                 vec![format!("it has roles in {}", abridged(&found))]
+            }
+            RoleError::NotInRepository { .. } if has_directory() => {
+                vec![format!("if the role has moved, run 'cfrole update --path DIR {name}'")]
             }
             RoleError::NotInRepository { .. } => vec!["a role is a directory that has role.cf".into()],
             RoleError::TooLarge => vec!["large files belong in a download; see cfdownload(5)".into()],

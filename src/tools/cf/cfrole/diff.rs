@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use bstr::BString;
 
 use super::context::{Context, printable};
+use super::source::SourceOptions;
 use dsau_base::diag::{Exit, Fail, Out, harmless, lost_output};
 use dsau_base::diff::unified;
 use dsau_roles::{Change, Difference, Object};
@@ -18,9 +19,8 @@ pub(super) struct Options {
     /// Only name the files that differ
     #[arg(short = 'q', long)]
     brief: bool,
-    /// Compare a role from git with this tag or branch
-    #[arg(long = "ref", value_name = "REF", requires = "names")]
-    reference: Option<String>,
+    #[command(flatten)]
+    source: SourceOptions,
     /// The roles to compare [default: all that can be updated]
     #[arg(value_name = "ROLE")]
     names: Vec<String>,
@@ -30,7 +30,7 @@ pub(super) fn run(context: &Context, options: &Options) -> Result<Exit, Fail> {
     let site = context.site()?;
     let mut lines = Vec::new();
     let is_complete = context.each_role(&site, &options.names, "compare", |role| {
-        let upstream = role.upstream(&context.library, options.reference.as_deref())?;
+        let upstream = role.upstream(&context.library, options.source.new_source())?;
         for difference in role.differences(&upstream)? {
             let path = format!("roles/{}/{}", role.name, printable(&difference.path));
             lines.push(format!("{path}: {}", cause(&difference)).into());
@@ -82,6 +82,12 @@ fn patch(path: &str, old: Option<&Object>, new: Option<&Object>) -> Vec<BString>
     }
     let old_text = old.map(Object::normalized).unwrap_or_default();
     let new_text = new.map(Object::normalized).unwrap_or_default();
+    if let Some((Object::File { content: old, .. }, Object::File { content: new, .. })) = old.zip(new)
+        && old != new
+        && old_text == new_text
+    {
+        lines.push("The copy and the source differ only in their line ends".into());
+    }
     if old_text == new_text || old == Some(&Object::Unread) {
         return lines;
     }

@@ -1,6 +1,11 @@
 //! `cfrole update`: replaces copies by the version that their source has now, and lists what changes.
 
-use super::context::{Context, change_line, print};
+use std::ffi::OsString;
+
+use bstr::BString;
+
+use super::context::{Context, change_line, print, role_names};
+use super::source::SourceOptions;
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::text::counted;
 use dsau_roles::{OnEdits, RoleError, SiteRole, Update, Writer};
@@ -13,21 +18,27 @@ pub(super) struct Options {
     /// Keep local edits of files that the update does not change
     #[arg(long)]
     merge: bool,
+    /// Like --merge, and keep FILE, into which you have merged the update by hand
+    #[arg(long, value_name = "FILE", conflicts_with = "force", requires = "names")]
+    resolved: Vec<OsString>,
     /// Replace an edited copy too, and save it as roles/ROLE.~N~
     #[arg(long, conflicts_with = "merge", requires = "names")]
     force: bool,
     /// Accept a version that is older than the copy
     #[arg(long, requires = "names")]
     allow_older: bool,
-    /// Let a role from git follow this tag or branch from now on
-    #[arg(long = "ref", value_name = "REF", requires = "names")]
-    reference: Option<String>,
+    #[command(flatten)]
+    source: SourceOptions,
     /// The roles to update [default: all that can be updated]
     #[arg(value_name = "ROLE")]
     names: Vec<String>,
 }
 
 pub(super) fn run(context: &Context, options: &Options) -> Result<Exit, Fail> {
+    if !options.resolved.is_empty() && role_names(&options.names).len() > 1 {
+        return Err(Fail::usage("--resolved takes one role"));
+    }
+
     let site = context.site()?;
     let writer = if options.dry_run || !site.roles_dir().exists() {
         None
@@ -60,13 +71,14 @@ pub(super) fn run(context: &Context, options: &Options) -> Result<Exit, Fail> {
 
 /// Returns whether the role needed an update. Without a writer, this is a dry run.
 fn update(context: &Context, options: &Options, writer: Option<&Writer>, role: &SiteRole) -> Result<bool, RoleError> {
-    let on_edits = match (options.force, options.merge) {
+    let resolved = Vec::from_iter(options.resolved.iter().map(|file| path_in_role(role, file)));
+    let on_edits = match (options.force, options.merge || !resolved.is_empty()) {
         (true, _) => OnEdits::Replace,
-        (_, true) => OnEdits::Merge,
+        (_, true) => OnEdits::Merge { resolved: &resolved },
         _ => OnEdits::Refuse,
     };
     role.check_updatable()?;
-    let upstream = role.upstream(&context.library, options.reference.as_deref())?;
+    let upstream = role.upstream(&context.library, options.source.new_source())?;
     let new_version = upstream.record.label().map(String::from);
     let update = role.plan(upstream, on_edits, options.allow_older)?;
     if !update.is_needed {
@@ -85,6 +97,13 @@ fn update(context: &Context, options: &Options, writer: Option<&Writer>, role: &
     }
     print(lines);
     Ok(true)
+}
+
+/// A file is named as the list of conflicts has it, or from the top of the site, as `cfrole diff` does.
+fn path_in_role(role: &SiteRole, file: &OsString) -> BString {
+    let file = file.as_encoded_bytes();
+    let top = format!("roles/{}/", role.name);
+    file.strip_prefix(top.as_bytes()).unwrap_or(file).into()
 }
 
 fn report(role: &SiteRole, new_version: Option<String>, update: &Update) -> Vec<String> {
