@@ -82,6 +82,7 @@ const ADVISORY: &[&str] = &[
     "change-in-release",
     "hidden-role-file",
     "members-too-late",
+    "doubtful-value",
 ];
 
 const HABITS: &[&str] = &[
@@ -149,6 +150,7 @@ pub static CHECKS: &[Check] = &[
         "use a golden file at that path, shared= or build=; see cfreleases(5)",
     ),
     ("hidden-role-file", "rename or remove the file of the site"),
+    ("doubtful-value", "correct the value"),
     ("group-is-host", "rename the group"),
     ("split-url", "escape the colons"),
     ("unfilled-token", "replace the token by its value"),

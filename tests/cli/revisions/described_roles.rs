@@ -403,6 +403,58 @@ fn role_lists_what_it_leaves_behind() {
 }
 
 #[test]
+fn former_role_lists_what_goes_on() {
+    let Some(site) = RoleSite::new() else { return };
+    let command = format!("cat {}", site.path("jobs").display());
+    site.write(
+        DESCRIPTION,
+        &format!("[[after_leaving]]\ncommand = '{command}'\nreason = 'it goes on'"),
+    );
+    site.by_hand("jobs", "reboot\n");
+    let line = "reboot: it goes on";
+    assert!(!said(&site.push(&[]).success()).contains(line));
+
+    site.set_policy("classes: other = ( any )");
+    for args in [&["--preview"][..], &[]] {
+        let said = said(&site.push(args).success());
+        assert!(said.contains(line), "{said}");
+    }
+    site.scheduled_run().success();
+    site.agent(&["--leftovers"]).stdout(contains(line));
+
+    site.push(&["--rollback"]).success();
+    site.agent(&["--leftovers"]).stdout(contains(line).not());
+    site.set_policy("classes: other = ( any ) # again");
+    fs::remove_file(site.path("jobs")).unwrap();
+    assert!(said(&site.push(&[]).success()).contains("the former role app: its command has failed"));
+
+    // Once the command has found nothing, it is forgotten.
+    for jobs in ["", "reboot\n"] {
+        site.by_hand("jobs", jobs);
+        site.scheduled_run().success();
+        site.agent(&["--leftovers"])
+            .stdout(contains("role app").not().and(contains(line).not()));
+    }
+}
+
+#[test]
+fn old_agent_gets_no_newer_tables() {
+    let site = Site::strict(1, "classes: app = ( any )\n");
+    let report = RunReport {
+        version: "0.7.0".into(),
+        knows_roles: true,
+        knows_role_descriptions: true,
+        ..RunReport::default()
+    };
+    Archive::of_master(&site.master()).file_pushed(FIRST, report).unwrap();
+    site.write(RULES, "");
+    site.write(DESCRIPTION, "[[after_leaving]]\ncommand = 'true'");
+    site.cfrun(&[])
+        .code(1)
+        .stderr(contains("[[after_leaving]], but their dsau is too old"));
+}
+
+#[test]
 fn old_agent_gets_no_described_role() {
     let policy = "classes: app = ( IPRange(127.0.0.2) )\n";
     let site = Site::strict(2, policy);

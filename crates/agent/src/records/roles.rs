@@ -20,6 +20,15 @@ pub struct RoleRecords {
     pub left_behind: BTreeMap<String, BTreeSet<String>>,
     /// The lines of `left_behind` that are no longer listed.
     pub dismissed: BTreeSet<String>,
+    /// The commands of `[[after_leaving]]`, by role. They are kept here, because a host that leaves a role loses its description.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub after_leaving: BTreeMap<String, Vec<KeptProbe>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KeptProbe {
+    pub command: String,
+    pub reason: Option<String>,
 }
 
 impl RoleRecords {

@@ -186,6 +186,25 @@ const LACKS: &[Lack] = &[
         is_used: |uses| !uses.with_newer_names.is_empty(),
         is_needed: Some(|uses, site, host| uses.is_any_served(&uses.with_newer_names, site, host)),
     },
+    // Version 0.8 has brought these tables together with adopted paths.
+    Lack {
+        message: "these nodes can become the master, but their dsau is too old for [[mistake]] and [[after_leaving]] in role.toml",
+        remedy: REPORT,
+        is_known: |report| report.knows_adoption,
+        is_used: |uses| !uses.newer_roles.is_empty(),
+        is_needed: None,
+    },
+    Lack {
+        message: "these hosts would get a role with [[mistake]] or [[after_leaving]], but their dsau is too old for that",
+        remedy: REPORT,
+        is_known: |report| report.knows_adoption,
+        is_used: |uses| !uses.newer_roles.is_empty(),
+        is_needed: Some(|uses, site, host| {
+            site.access(host)
+                .roles(uses.outline)
+                .any(|role| uses.newer_roles.contains(role))
+        }),
+    },
     // As the master, an old node would reject the declarations in its check.
     Lack {
         message: "these nodes can become the master, but their dsau is too old for adopted paths",
@@ -229,6 +248,8 @@ struct Uses<'a> {
     described_roles: BTreeSet<&'a String>,
     /// Those of them that adopt paths, and that some group has.
     adopting_roles: BTreeSet<&'a String>,
+    /// Likewise, those with a table that version 0.7 rejects.
+    newer_roles: BTreeSet<&'a String>,
     has_downloads: bool,
     /// A download has a key that version 0.6 rejects.
     has_newer_keys: bool,
@@ -250,12 +271,15 @@ impl<'a> Uses<'a> {
                 .and_then(|file| contents.text(&file.digest, MAX_BYTES));
             text.is_some_and(|text| uses_newer_helper(&text) || text.contains_str(CODENAME))
         };
-        let adopts = |role: &&String| {
+        let used_description = |role: &String| {
             let file = frozen.objects.get(&description_of_role(role));
             let text = file.and_then(|file| contents.text(&file.digest, MAX_BYTES));
             let description = text.and_then(|text| RoleDescription::parse("", &text).ok());
-            outline.uses_role(role) && description.is_some_and(|description| !description.adopt.is_empty())
+            description.filter(|_| outline.uses_role(role))
         };
+        let adopts = |role: &&String| used_description(role).is_some_and(|description| !description.adopt.is_empty());
+        let is_newer =
+            |role: &&String| used_description(role).is_some_and(|description| description.has_newer_tables());
         let downloads = downloads::of_tree(staging.master(), frozen, outline);
 
         Uses {
@@ -281,6 +305,7 @@ impl<'a> Uses<'a> {
                 .filter(|role| frozen.objects.contains_key(&description_of_role(role)))
                 .collect(),
             adopting_roles: outline.roles().iter().filter(adopts).collect(),
+            newer_roles: outline.roles().iter().filter(is_newer).collect(),
             has_rebuild: frozen.rebuild.is_some(),
             has_downloads: !downloads.is_empty(),
             has_newer_keys: downloads

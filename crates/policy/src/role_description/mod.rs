@@ -37,10 +37,20 @@ pub struct RoleDescription {
     pub systems: Option<Systems>,
     /// In the order of the file.
     pub values: Vec<DeclaredValue>,
+    pub mistakes: Vec<ValueMistake>,
     pub takeover: Vec<Takeover>,
     /// Absolute paths with wildcards; see [`crate::adoption`].
     pub adopt: Vec<String>,
     pub left_behind: Vec<Probe>,
+    /// These run once the host has left the role.
+    pub after_leaving: Vec<Probe>,
+}
+
+impl RoleDescription {
+    /// Whether it has `[[mistake]]` or `[[after_leaving]]`, which version 0.7 rejects.
+    pub fn has_newer_tables(&self) -> bool {
+        !self.mistakes.is_empty() || !self.after_leaving.is_empty()
+    }
 }
 
 /// The systems that a role supports, as classes such as `debian_12`.
@@ -83,6 +93,21 @@ impl DeclaredValue {
     pub(crate) fn steps(&self) -> impl Iterator<Item = &str> {
         self.name.split('.')
     }
+}
+
+/// Values that are well formed, but do not mean what they seem to say, such as a size without its unit.
+#[derive(Clone, Debug)]
+pub struct ValueMistake {
+    /// Names as in [`DeclaredValue::name`].
+    pub values: Vec<String>,
+    /// It must match the whole text.
+    pub pattern: Pattern,
+    /// A text that matches one of these is no mistake.
+    pub except: Vec<Pattern>,
+    /// What the value would mean, and what to write instead.
+    pub reason: String,
+    /// The check only warns, and hosts accept the value.
+    pub is_warning: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

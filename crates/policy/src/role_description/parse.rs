@@ -3,7 +3,7 @@
 use regex::bytes::Regex;
 use serde_json::Value;
 
-use super::{DeclaredValue, Pattern, Probe, RoleDescription, Systems, TakenFiles, Takeover, ValueType};
+use super::{DeclaredValue, Pattern, Probe, RoleDescription, Systems, TakenFiles, Takeover, ValueMistake, ValueType};
 use crate::values::layer::{Kind, Layer, Node, Table, UNSET};
 use crate::{PolicyError, Pos, adoption, canonify};
 use dsau_base::text::did_you_mean;
@@ -23,19 +23,32 @@ impl RoleDescription {
             "summary",
             "systems",
             "values",
+            "mistake",
             "takeover",
             "adopt",
             "left_behind",
+            "after_leaving",
         ];
         let top = Fields::checked(&layer.table, &known)?;
+        let values = top.optional("values", declared_values)?.unwrap_or_default();
+        let mistakes = top.each("mistake", mistake)?;
+        for (mistake, pos) in &mistakes {
+            let is_declared = |name: &&String| values.iter().any(|value| value.name == **name);
+            if let Some(name) = mistake.values.iter().find(|name| !is_declared(name)) {
+                return Err(PolicyError::new(pos, format!("the value '{name}' is not declared")));
+            }
+        }
+
         Ok(RoleDescription {
             version: top.optional("version", line)?,
             summary: top.optional("summary", line)?,
             systems: top.optional("systems", systems)?,
-            values: top.optional("values", declared_values)?.unwrap_or_default(),
+            values,
+            mistakes: mistakes.into_iter().map(|(mistake, _)| mistake).collect(),
             takeover: top.each("takeover", takeover)?,
             adopt: top.each("adopt", adopted_path)?,
             left_behind: top.each("left_behind", probe)?,
+            after_leaving: top.each("after_leaving", probe)?,
         })
     }
 }
@@ -247,6 +260,26 @@ fn declared_value(name: &str, node: &Node) -> Parsed<DeclaredValue> {
         return Err(PolicyError::new(&node.pos, "'min' is greater than 'max'"));
     }
     Ok(value)
+}
+
+fn mistake(key: &str, node: &Node) -> Parsed<(ValueMistake, Pos)> {
+    let fields = Fields::of(key, node, &["values", "pattern", "except", "reason", "warning"])?;
+    let values = fields.each("values", line)?;
+    let pattern = fields.optional("pattern", whole_pattern)?;
+    let reason = fields.optional("reason", line)?;
+    let (false, Some(pattern), Some(reason)) = (values.is_empty(), pattern, reason) else {
+        let message = "[[mistake]] needs 'values', 'pattern' and 'reason'";
+        return Err(PolicyError::new(&node.pos, message));
+    };
+
+    let mistake = ValueMistake {
+        values,
+        pattern,
+        except: fields.each("except", whole_pattern)?,
+        reason,
+        is_warning: fields.optional("warning", boolean)?.unwrap_or(false),
+    };
+    Ok((mistake, node.pos.clone()))
 }
 
 fn probe(key: &str, node: &Node) -> Parsed<Probe> {

@@ -54,6 +54,15 @@ fn mistakes_in_the_file_have_their_line() {
             "3:1: unknown key 'lines'",
         ),
         ("[[left_behind]]\nreason = 'a'", "needs 'command'"),
+        ("[[after_leaving]]\nreason = 'a'", "needs 'command'"),
+        (
+            "[[mistake]]\nvalues = 'a'\npattern = 'a'",
+            "needs 'values', 'pattern' and",
+        ),
+        (
+            "[[mistake]]\nvalues = 'a'\npattern = 'a'\nreason = 'a'",
+            "'a' is not declared",
+        ),
     ] {
         let error = RoleDescription::parse("role.toml", text.as_bytes())
             .unwrap_err()
@@ -99,6 +108,26 @@ fn star_stands_for_keys_and_elements() {
         "app.x.1.port (a port) is required"
     );
     assert_eq!(errors("[values.x]\nrequired = true", ""), "app.x is required");
+}
+
+#[test]
+fn mistake_is_refused_or_doubted() {
+    let description = "[values.'x.*']\n[values.password]\n[[mistake]]\nvalues = ['x.*', 'password']\n\
+                       pattern = '[0-9]+|hunter2'\nexcept = '0'\nreason = 'it has no unit'";
+    assert_eq!(
+        errors(description, "x = [0, '1m', 256]"),
+        "app.x.2 is 256: it has no unit"
+    );
+    assert!(
+        described(description)
+            .doubtful_values("app", &values("x.a = 1"))
+            .is_empty()
+    );
+
+    let lenient = format!("{description}\nwarning = true");
+    assert_eq!(errors(&lenient, "x.a = 1"), "");
+    let doubts = described(&lenient).doubtful_values("app", &values("x.a = '1'"));
+    assert_eq!(doubts[0].message, "app.x.a is \"1\": it has no unit");
 }
 
 #[test]

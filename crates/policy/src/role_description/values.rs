@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::{ALLOW_SYSTEM_VALUE, ANY_ELEMENT, DeclaredValue, RoleDescription, TAKEOVER_VALUE, ValueType};
+use super::{ALLOW_SYSTEM_VALUE, ANY_ELEMENT, DeclaredValue, RoleDescription, TAKEOVER_VALUE, ValueMistake, ValueType};
 use crate::role_paths::required_value;
 use crate::values::layer::{Kind, Node, find};
 use crate::values::merge::Values;
@@ -29,7 +29,16 @@ impl RoleDescription {
                 );
             }
         }
+
+        let refused = self.mistakes.iter().filter(|mistake| !mistake.is_warning);
+        errors.extend(refused.flat_map(|mistake| mistake.find(role, values)));
         errors
+    }
+
+    /// A warning for each value that the role accepts, although it is probably a mistake.
+    pub fn doubtful_values(&self, role: &str, values: &Values) -> Vec<PolicyError> {
+        let doubted = self.mistakes.iter().filter(|mistake| mistake.is_warning);
+        doubted.flat_map(|mistake| mistake.find(role, values)).collect()
     }
 
     /// An error for each required value that a table of the role lacks.
@@ -174,8 +183,9 @@ fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-fn invalid(subject: &str, node: &Node, expected: &str) -> PolicyError {
-    let found = match (&node.kind, node.text()) {
+/// A value as messages quote it.
+fn quoted(node: &Node) -> String {
+    match (&node.kind, node.text()) {
         (Kind::Single(Value::String(_)), Some(text)) => {
             let start = dsau_base::text::whole_chars(text.as_bytes(), 0, MAX_QUOTED);
             format!("{:?}", String::from_utf8_lossy(start))
@@ -184,8 +194,33 @@ fn invalid(subject: &str, node: &Node, expected: &str) -> PolicyError {
         (Kind::List(_), _) => "a list".into(),
         (Kind::Table(_), _) => "a table".into(),
         _ => "a secret".into(),
-    };
-    PolicyError::new(&node.pos, format!("{subject} must be {expected}, not {found}"))
+    }
+}
+
+fn invalid(subject: &str, node: &Node, expected: &str) -> PolicyError {
+    PolicyError::new(&node.pos, format!("{subject} must be {expected}, not {}", quoted(node)))
+}
+
+impl ValueMistake {
+    fn find(&self, role: &str, values: &Values) -> Vec<PolicyError> {
+        let mut errors = Vec::new();
+        for (name, node) in self
+            .values
+            .iter()
+            .flat_map(|name| nodes_at(role, name.split('.'), values))
+        {
+            if node.text().is_some_and(|text| self.matches(text.as_bytes())) {
+                let message = format!("{name} is {}: {}", quoted(node), self.reason);
+                let hint = format!("'cfrole show {role}' explains the values");
+                errors.push(PolicyError::new(&node.pos, message).with_hint(Some(hint)));
+            }
+        }
+        errors
+    }
+
+    fn matches(&self, text: &[u8]) -> bool {
+        self.pattern.matches(text) && !self.except.iter().any(|pattern| pattern.matches(text))
+    }
 }
 
 impl ValueType {

@@ -3,9 +3,19 @@
 use bstr::ByteSlice;
 
 use super::{Assumed, Host, Prepared};
-use dsau_policy::{Membership, PolicyError};
+use dsau_policy::{Finding, Membership, PolicyError, Severity};
 
 impl Host<'_> {
+    /// The values that a role accepts, but of which it warns.
+    pub(super) fn doubtful_values(&self, prepared: &Prepared) -> Vec<Finding> {
+        let descriptions = self.site.tree.descriptions.iter();
+        descriptions
+            .filter(|(role, _)| self.has(role.as_str().into()) != Membership::No)
+            .flat_map(|(role, description)| description.doubtful_values(role, prepared.context.values()))
+            .map(|what| Finding::new("doubtful-value", Severity::Warning, what))
+            .collect()
+    }
+
     /// The values that are wrong on any system that a role accepts, and the required ones that are missing on all.
     pub(super) fn declared_value_errors(&self, prepared: &Prepared) -> Vec<PolicyError> {
         let mut roles = Vec::from_iter(&self.site.tree.descriptions);

@@ -112,6 +112,7 @@ impl Host<'_> {
         verdict
             .findings
             .extend(self.declared_value_errors(&prepared).into_iter().map(site_error));
+        verdict.findings.extend(self.doubtful_values(&prepared));
         verdict.findings.extend(prepared.errors.iter().cloned().map(site_error));
         verdict.findings.extend(prepared.context.values().ignored_tables());
 

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `takeover` | whether a role that comes to this host would replace settings |
 //! | `shipped` | whether a file is as its package shipped it |
-//! | `left_behind` | the data and accounts that roles list as left behind |
+//! | `left_behind` | what present and former roles list as left behind |
 //! | `probe` | running a command of `role.toml` |
 
 mod left_behind;

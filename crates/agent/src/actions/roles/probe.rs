@@ -6,6 +6,7 @@ use bstr::{BString, ByteSlice};
 
 use crate::Run;
 use crate::quiet_command::{self, Exit, Failed, MAX_LINE};
+use crate::records::roles::KeptProbe;
 use dsau_base::sys::process::{self, Argv, Command};
 use dsau_policy::role_description::{Probe, environment};
 
@@ -20,8 +21,22 @@ const WRAPPER: &str = r#"PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin; output=$(/b
 
 /// The lines that the command prints, each with the reason of its entry.
 pub(super) fn findings(run: &Run<'_>, role: &str, probe: &Probe) -> Result<Vec<String>, Failed> {
-    let words = ["/bin/sh", "-c", WRAPPER, "sh", &probe.command].map(BString::from);
     let variables = environment(role, run.query.current_context().values());
+    lines_of(run, &probe.command, probe.reason.as_deref(), variables)
+}
+
+/// The same for a role that the host has left, and whose values are therefore gone.
+pub(super) fn findings_after_leaving(run: &Run<'_>, probe: &KeptProbe) -> Result<Vec<String>, Failed> {
+    lines_of(run, &probe.command, probe.reason.as_deref(), Vec::new())
+}
+
+fn lines_of(
+    run: &Run<'_>,
+    script: &str,
+    reason: Option<&str>,
+    variables: Vec<(String, String)>,
+) -> Result<Vec<String>, Failed> {
+    let words = ["/bin/sh", "-c", WRAPPER, "sh", script].map(BString::from);
     let command = Command {
         timeout: Some(TIMEOUT),
         chdir: Some("/".into()),
@@ -49,7 +64,7 @@ pub(super) fn findings(run: &Run<'_>, role: &str, probe: &Probe) -> Result<Vec<S
                 .into_iter()
                 .flatten()
                 .map(|line| run.effects.report.redaction.text(line))
-                .map(|line| with_reason(line, probe.reason.as_deref()))
+                .map(|line| with_reason(line, reason))
                 .collect());
         }
         Ok(outcome) if outcome.timed_out => Exit::Timeout(TIMEOUT.as_secs()),
