@@ -6,6 +6,19 @@ balances() {
 }
 within 10 balances
 
+headers() { on_master 'curl -fksS -H "X-Forwarded-Host: forged" -H "X-Real-IP: forged" https://server:8443/headers'; }
+headers >/tmp/headers
+grep -i x-forwarded-proto /tmp/headers
+not grep forged /tmp/headers
+accepts "haproxy.trusted_proxies = ['$CFTEST_SUBNET']
+    haproxy.backends.api.names = ['api.example.test:8443', '*.api.example.test']"
+within 10 balances
+passes_headers() { headers | grep -i 'x-forwarded-host: forged'; }
+within 10 passes_headers
+on_master 'curl -fksS -H "Host: eu.api.example.test" https://server:8443/' | grep ^3001
+accepts ''
+rejects 'haproxy.backends.shop.names = ["API.example.test"]' 'shop gets no request' balances
+
 rejects 'haproxy.backends.shop.balance = "fair"' 'balance only supports' balances
 rejects 'haproxy.backends.api.servers = ["api.invalid"]' 'could not resolve' balances
 # This passes the validation, but HAProxy cannot listen.

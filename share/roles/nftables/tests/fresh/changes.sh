@@ -28,3 +28,14 @@ is_open 8004
 cfagent --leftovers | grep 'port 22, open to everybody'
 accepts ''
 is_closed 8004
+
+# A firewall that was loaded without the rule for the master is unhealthy, and the next run repairs it.
+accepts 'nftables.ssh_sources.from = ["192.0.2.0/24"]'
+not grep /var /etc/nftables.conf
+mv /etc/nftables-site /root/
+systemctl reload nftables
+mv /root/nftables-site /etc/
+is_closed 22
+not cfagent --health
+on_master 'cfrun --from . --exit-status'
+is_open 22

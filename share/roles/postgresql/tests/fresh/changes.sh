@@ -54,6 +54,17 @@ rejects "$(values team)
 hba_extra = 'host all all all magic'" 'invalid authentication method' has_row team
 rejects "$(values team | sed 's/0.0.0.0/192.0.2.1/')" 'does not listen on 192.0.2.1' has_row team
 
+# A copy of the data goes stale, so the server is not moved to it.
+data=$(admin 'SHOW data_directory')
+cp -a "$data" /var/lib/postgresql/copy
+rm /var/lib/postgresql/copy/postmaster.pid
+rejects "$(values team | sed "s|log_statement = all|data_directory = '/var/lib/postgresql/copy'|")" 'the data is in' has_row team
+
+admin 'ALTER SYSTEM SET default_transaction_read_only = on'
+systemctl reload postgresql
+within 10 not cfagent --health
+admin 'ALTER SYSTEM RESET default_transaction_read_only'
+
 # The server still runs with a setting that no file has.
 admin 'ALTER SYSTEM SET max_connections = 33'
 systemctl restart postgresql

@@ -4,6 +4,9 @@ not on_master 'echo >/dev/tcp/server/6379'
 client set first 7
 rejects "redis.extra = 'requirepass \"\"'" 'without the password' has first
 rejects 'redis.extra = "dbfilename other.rdb"' 'would not find the data' has first
+rejects 'redis = { max_memory = 256, eviction = "allkeys-lru" }' 'without a unit is bytes' has first
+rejects 'redis = { extra = "maxmemory 256", eviction = "allkeys-lru" }' 'leaves no memory' has first
+rejects 'redis.extra = "min-replicas-to-write 1"' 'refuses writes' has first
 
 # The data follows each change of the persistence, also together with a new password.
 PASSWORD=another
