@@ -20,6 +20,28 @@ on_master 'curl -fsS server/in-service' | grep -x blog
 rejects 'nginx.vhosts.app.max_body = "1m; autoindex on"' 'the size of the largest request' serves
 rejects 'nginx.vhosts.blog.extra = "colour red;"' 'unknown directive' serves
 rejects 'nginx.vhosts.blog.aliases = ["App.example.test"]' 'have the name app.example.test' serves
+rejects 'nginx.vhosts.app.name = "app.example.test:80"' 'vhosts.app.name or aliases' serves
+rejects 'nginx.vhosts.app.extra = "proxy_set_header X-Team shop;"' 'ignores proxy_set_header X-Team' serves
+
+accepts '[nginx.vhosts.api]
+    name = "api.example.test  api2.example.test"
+    proxy = "http://127.0.0.1:3001"
+    headers = { host = "inner", Authorization = "", X-Url-Scheme = "$scheme" }'
+on_master 'curl -fsS -u a:b -H "Host: api2.example.test" -H "X-Forwarded-Host: forged" -H "Client-IP: forged" server' |
+    grep -x 'inner,,,,http'
+accepts ''
+
+# A server on the address of the host takes all names there.
+echo "server { listen $(hostname -I | cut -d' ' -f1):80; }" >/etc/nginx/sites-enabled/old
+systemctl reload nginx
+reports_rival() { ! nginx-check 80 2>/tmp/health && grep 'sites-enabled/old listens on' /tmp/health; }
+within 10 reports_rival
+echo 'server { listen 80; server_name blog.example.test; }' >/etc/nginx/sites-enabled/old
+systemctl reload nginx
+accepts ''
+cfagent --leftovers | grep 'blog.example.test in /etc/nginx/sites-enabled/old'
+rm /etc/nginx/sites-enabled/old
+
 # This passes the validation, and the reload reports success.
 rejects 'nginx.vhosts.blog.extra = "listen 22;"' 'listens on the ports' within 10 serves
 

@@ -14,3 +14,7 @@ echo 'server { listen 80; server_name wiki.example.test; root /srv/wiki; }' >/et
 systemctl reload nginx
 within 10 serves wiki wiki
 rejects 'nginx.takeover = false' sites-enabled/default serves other blog
+
+# This server would get all requests to that address.
+sed -i "s/listen 80/listen $(hostname -I | cut -d' ' -f1):80/" /etc/nginx/sites-enabled/wiki
+systemctl restart nginx
