@@ -2,6 +2,7 @@
 
 mod git;
 mod io_faults;
+mod library;
 mod notice;
 mod update;
 

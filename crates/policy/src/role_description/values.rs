@@ -37,8 +37,11 @@ impl RoleDescription {
 
     /// A warning for each value that the role accepts, although it is probably a mistake.
     pub fn doubtful_values(&self, role: &str, values: &Values) -> Vec<PolicyError> {
-        let doubted = self.mistakes.iter().filter(|mistake| mistake.is_warning);
-        doubted.flat_map(|mistake| mistake.find(role, values)).collect()
+        self.mistakes
+            .iter()
+            .filter(|mistake| mistake.is_warning)
+            .flat_map(|mistake| mistake.find(role, values))
+            .collect()
     }
 
     /// An error for each required value that a table of the role lacks.

@@ -8,8 +8,10 @@ use dsau_policy::{Finding, Membership, PolicyError, Severity};
 impl Host<'_> {
     /// The values that a role accepts, but of which it warns.
     pub(super) fn doubtful_values(&self, prepared: &Prepared) -> Vec<Finding> {
-        let descriptions = self.site.tree.descriptions.iter();
-        descriptions
+        self.site
+            .tree
+            .descriptions
+            .iter()
             .filter(|(role, _)| self.has(role.as_str().into()) != Membership::No)
             .flat_map(|(role, description)| description.doubtful_values(role, prepared.context.values()))
             .map(|what| Finding::new("doubtful-value", Severity::Warning, what))
