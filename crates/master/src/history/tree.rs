@@ -212,12 +212,12 @@ impl TreeState {
         RolePath::of(path).filter(|path| self.get(rules_of_role(path.role).as_bytes()).is_some())
     }
 
-    /// The paths that a role adopts.
-    pub(crate) fn adopted_by(&self, role: &str, contents: &Contents) -> Vec<String> {
+    /// The description of a role; an empty one if it has none that can be read.
+    pub(crate) fn description_of(&self, role: &str, contents: &Contents) -> RoleDescription {
         let file = self.objects.get(&description_of_role(role));
         let text = file.and_then(|file| contents.text(&file.digest, MAX_POLICY));
         let description = text.and_then(|text| RoleDescription::parse("", &text).ok());
-        description.unwrap_or_default().adopt
+        description.unwrap_or_default()
     }
 
     /// Whether a path is below `master_files`, or among the golden files of a role.

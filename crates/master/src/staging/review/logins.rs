@@ -83,7 +83,7 @@ impl<'a> Logins<'a> {
             .roles()
             .iter()
             .filter(|role| self.outline.uses_role(role))
-            .flat_map(|role| self.tree.adopted_by(role, &contents));
+            .flat_map(|role| self.tree.description_of(role, &contents).adopt);
         let of_site = self.outline.adopted_words().filter(|word| !word.starts_with(b"-"));
         of_site.cloned().chain(of_roles.map(BString::from)).collect()
     }
