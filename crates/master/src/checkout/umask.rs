@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
 
@@ -37,15 +37,21 @@ fn readers(meta: &Metadata) -> u32 {
     meta.mode() & READ_BY_OTHERS
 }
 
-/// Not every file system knows when a file was created.
-fn birth(meta: &Metadata) -> SystemTime {
-    meta.created()
-        .or_else(|_| meta.modified())
-        .unwrap_or(SystemTime::UNIX_EPOCH)
+/// In nanoseconds since the epoch.
+fn modification(meta: &Metadata) -> i128 {
+    i128::from(meta.mtime()) * 1_000_000_000 + i128::from(meta.mtime_nsec())
 }
 
-fn distance(one: SystemTime, other: SystemTime) -> Duration {
-    one.duration_since(other).unwrap_or_else(|error| error.duration())
+/// In nanoseconds since the epoch. Not every file system knows when a file was created.
+fn birth(meta: &Metadata) -> i128 {
+    meta.created()
+        .ok()
+        .and_then(|at| jiff::Timestamp::try_from(at).ok())
+        .map_or(modification(meta), jiff::Timestamp::as_nanosecond)
+}
+
+fn distance(one: i128, other: i128) -> Duration {
+    Duration::from_nanos(u64::try_from(one.abs_diff(other)).unwrap_or(u64::MAX))
 }
 
 /// The files of a repository that show the umasks with which git has run.
@@ -53,7 +59,7 @@ struct Traces {
     dir: PathBuf,
     objects: PathBuf,
     /// When each of them was created, with its [`readers`].
-    births: OnceCell<Vec<(SystemTime, u32)>>,
+    births: OnceCell<Vec<(i128, u32)>>,
 }
 
 impl Traces {
@@ -69,7 +75,7 @@ impl Traces {
         })
     }
 
-    fn births(&self) -> &[(SystemTime, u32)] {
+    fn births(&self) -> &[(i128, u32)] {
         let entries = |dir: &Path| {
             fs::read_dir(dir)
                 .into_iter()
@@ -109,7 +115,7 @@ impl Traces {
             .join(dir.to_path_lossy())
             .join(name.to_path_lossy())
             .metadata();
-        let is_written_once = meta.modified().is_ok_and(|at| distance(at, born) < ONE_WRITE);
+        let is_written_once = distance(modification(meta), born) < ONE_WRITE;
         match stored {
             // A new file may be added long afterwards, with the same umask.
             Ok(stored) if birth(&stored) >= born && is_written_once => {
