@@ -113,9 +113,9 @@ fn values_mean_what_they_say() {
         let said = String::from_utf8_lossy(&output.stderr);
         let found = match (output.status.success(), said.contains("values/all.toml:1:")) {
             (true, false) => "ok",
-            (true, true) => "warning",
+            (true, true) if said.contains("[doubtful-value]") => "warning",
             (false, true) => "error",
-            (false, false) => "another failure",
+            _ => "another finding",
         };
         assert_eq!(found, verdict, "{value}\n{said}");
     }

@@ -2,7 +2,7 @@
 
 use predicates::prelude::PredicateBooleanExt;
 
-use super::checkouts::{repository, sh};
+use super::checkouts::sh;
 use super::colleagues::on_terminal;
 use super::*;
 
@@ -232,16 +232,15 @@ fn check_knows_the_secrets_and_their_twins() {
 
 #[test]
 fn branch_cannot_reach_the_command_through_a_script() {
-    testkit::needs!("age", "git");
+    testkit::needs!("age");
     let vault = Vault::new();
     let site = &vault.0;
     site.write(FILE, &format!("'{SECRET}' = 'sh ./get-secret'"));
     site.write("get-secret", "echo of the branch");
-    let clone = repository(site);
-    site.cfrun(&["--allow-commands", clone.to_str().unwrap()]).success();
+    vault.allow();
     fs::write(vault.home().join("get-secret"), "printf 'of the user'").unwrap();
-    let mut push = site.command(&["--from", "."]);
-    push.current_dir(&clone).env("HOME", vault.home());
+    let mut push = site.command(&[]);
+    push.current_dir(site.path("")).env("HOME", vault.home());
     Command::from_std(push).assert().success();
     assert_eq!(vault.served(), "of the user");
 }

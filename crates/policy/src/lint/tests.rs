@@ -368,6 +368,7 @@ fn names_of_managed_hosts_are_classes() {
 fn every_check_has_a_test() {
     let golden_files = include_str!("golden_files/tests.rs");
     let of_sites = concat!(
+        include_str!("../../../../tests/cli/cfrole/library.rs"),
         include_str!("../../../../tests/cli/site_check/findings.rs"),
         include_str!("../../../../tests/cli/site_check/roles.rs"),
         include_str!("../../../../tests/cli/revisions/built_releases.rs"),
