@@ -240,7 +240,8 @@ fn copies_pass_through_sudo() {
         good("--sudo --rcopy -r -w 'client[1-2]' /root/site /root/back");
         lab.ok("master", "cd /root && diff -r site back/site.client1 && diff -r site back/site.client2");
         lab.ok("client2", "echo 'Defaults runcwd=~' >>/etc/sudoers");
-        good("--sudo -w client2 /root/site/key placed");
+        let unasked = ended(lab.type_to("master", "exec ccp -l op --sudo -w client2 /root/site/key placed"));
+        assert_eq!(unasked.code, 0, "{}", unasked.all());
         lab.ok("client2", "rm ~op/placed");
         // This account has no login shell.
         good("--sudo-user daemon -w client1 /root/site/key /tmp/given");
