@@ -84,7 +84,7 @@ mod tests {
             ("/etc/ssh/keys.old/ann", false, false),
             ("/etc/ssh", false, false),
             ("/home/ann/.ssh/authorized_keys", false, true),
-            ("/home/ann/work/.ssh/config", false, false),
+            ("/home/ann/old/.ssh/config", false, false),
             ("/etc/fstab", false, false),
             ("/etc/sudoers.d/ann", true, true),
             ("/etc/ssh/keys/root", true, false),

@@ -46,7 +46,7 @@ pub struct RunReport {
     /// The agent has the class `dsau_when`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_when: bool,
-    /// The agent obeys `AdoptPaths`, and `adopt` in `role.toml`.
+    /// The agent obeys `AdoptPaths`, and `adopt`, `[[mistake]]` and `[[after_leaving]]` in `role.toml`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub knows_adoption: bool,
     /// The agent evaluates derived values.
