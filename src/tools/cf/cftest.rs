@@ -53,6 +53,9 @@ struct Options {
     /// Let the hosts connect to this destination outside of the test; may be repeated
     #[arg(long, value_name = "HOST:PORT")]
     allow: Vec<Destination>,
+    /// Do not try the upgrade if a fresh host has failed
+    #[arg(long, requires = "since")]
+    fail_fast: bool,
     /// Leave the hosts running; the next call with this option only pushes the edits
     #[arg(long)]
     keep: bool,
@@ -127,6 +130,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             image: options.image.clone(),
             allowed: options.allow.clone(),
             keep: options.keep,
+            fail_fast: options.fail_fast,
         },
         observer: &*progress,
     };

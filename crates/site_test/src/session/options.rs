@@ -17,6 +17,8 @@ pub struct Options {
     pub image: Option<String>,
     pub allowed: Vec<Destination>,
     pub keep: bool,
+    /// No upgrade is tried after a fresh host has failed.
+    pub fail_fast: bool,
 }
 
 pub struct Session<'a> {

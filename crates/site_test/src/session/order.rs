@@ -56,7 +56,11 @@ impl<'a> Test<'a> {
         let record = Record::default();
         let set_up = self.try_fresh_hosts(&plan, &selection, &record, images)?;
         if let Some(earlier) = &earlier {
-            self.try_upgrade(earlier, &plan, &selection, &record, images)?;
+            if options.fail_fast && self.report.has_failed() {
+                self.report.untested.push("the upgrade: a fresh host has failed".into());
+            } else {
+                self.try_upgrade(earlier, &plan, &selection, &record, images)?;
+            }
         }
         self.conclude(&plan, &selection, &record, &set_up);
         Ok(self.report)

@@ -267,8 +267,8 @@ impl Steps<'_> {
         Ok((findings, true))
     }
 
-    /// After a rollback to this state, the hosts have its files and the services that ran `before` the upgrade, and its scripts succeed.
-    /// Also returns what was not undone.
+    /// After a rollback to this state, the hosts have its files and the services that ran `before` the upgrade, its scripts succeed,
+    /// and they survive a reboot. Also returns what was not undone.
     pub fn rollback(
         &self,
         hosts: &[&HostPlan],
@@ -284,6 +284,14 @@ impl Steps<'_> {
         self.send_tests()?;
         let restored = passing(hosts, &findings);
         merge(&mut findings, self.run_scripts(&restored, Step::Rollback)?);
+
+        // A daemon that was not restarted may depend on something that the rollback has removed.
+        let used = passing(hosts, &findings);
+        self.observer.progress("rollback: reboot");
+        merge(
+            &mut findings,
+            self.reboot(&used, &self.units(&used)?, "the rollback and a reboot")?,
+        );
 
         let leftovers = self.on_each(hosts, |_, machine| self.leftovers(machine))?;
         let not_undone = leftovers

@@ -46,6 +46,13 @@ verify)
     verify default.target "$@" || for unit; do
         said=$(verify "$unit") || printf '%s\n' "$said" "cftest-rejected $unit"
     done
+    # systemd passes over a missing unit in Wants=. Those of packages may name one on purpose, so only files in /etc count.
+    for unit; do
+        find "/etc/systemd/system/$unit"{,.d} -type f -exec sed -n 's/^ *Wants *=//p' {} + 2>/dev/null | tr -s ' \t' '\n' |
+            while read -r wanted; do
+                [ "$(systemctl show -P LoadState -- "$wanted" 2>/dev/null)" != not-found ] || echo "$unit: Wants=$wanted names no unit"
+            done
+    done
     ;;
 survey)
     # Prints records that end in a null byte: the system, the classes, the warnings of this boot and of sudo, and the times of access and change of
