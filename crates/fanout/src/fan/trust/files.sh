@@ -9,6 +9,7 @@
 #   move NAME KNOWN               copy what known_hosts has for KNOWN to the group file
 #   line NAME FILE TEXT           a line for a known_hosts file that the user has configured
 #   kex ALGORITHM[,...]           the order of key exchanges; a single one is put first; default: remove the order
+#   forget NAME                   remove what the user's own known_hosts has for the names that 'host NAME' is pinned under
 #   stay NAME                     do not prune this member
 #   former NAME BLOB              undo the lines of this member in authorized_keys, except that with its present key
 #   all, keys                     undo the whole group, or its lines in authorized_keys
@@ -257,6 +258,14 @@ add() {
         chmod go-w $a
         [ -z "$(find . -maxdepth 0 -perm /022)" ] || echo "note: $PWD can be written by others, so sshd may ignore its keys"
     fi
+    awk '$1 == "forget" { old[$2] = 1 } $1 == "host" { known[$2] = $3 } END { for (n in old) if (n in known) print known[n] }' \
+        $d/t.in >$d/t.known
+    while read -r k; do
+        for f in .ssh/known_hosts .ssh/known_hosts2; do
+            ! ssh-keygen -F "$k" -f $f >/dev/null 2>&1 </dev/null || ssh-keygen -R "$k" -f $f >/dev/null 2>&1 </dev/null ||
+                fail "cannot remove $k from $PWD/$f"
+        done
+    done <$d/t.known
     [ -n "$h" ] || elsewhere
     awk '$1 == "line" { print $3 }' $d/t.in | sort -u >$d/t.files
     while read -r file; do

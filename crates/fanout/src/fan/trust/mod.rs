@@ -12,6 +12,7 @@ use std::sync::Arc;
 pub mod check;
 pub mod files;
 pub mod password;
+pub mod peers;
 mod scan;
 pub mod setup;
 

@@ -178,7 +178,8 @@ impl Setup<'_> {
         let undone = self
             .trust
             .there(&hosts, Verb::Undo, NO_TOKEN, &String::from_iter(former))?;
-        let reports = self.trust.there(&hosts, Verb::Add, NO_TOKEN, keys)?;
+        let forgotten: String = changed.iter().map(|name| format!("forget {name}\n")).collect();
+        let reports = self.trust.there(&hosts, Verb::Add, NO_TOKEN, &(forgotten + keys))?;
         // A member has failed if the removal of the former keys has failed there, or the second installation.
         Ok(undone
             .into_iter()
