@@ -36,7 +36,7 @@ impl ClusterView<'_> {
         if !self.state.quorate {
             return Some("this part of the cluster has no quorum, so it runs no packages".to_string());
         }
-        if self.state.attribute(node, &attributes::disabled(name)).is_some() {
+        if self.state.is_banned(name, node) {
             return Some(format!(
                 "the package is disabled there; enable it with 'cmmodpkg -e -n {node} {name}'"
             ));

@@ -11,6 +11,7 @@ use dsau_base::sys::{Paths, clock, wait};
 use dsau_base::text::counted;
 use dsau_cluster::alerted::{Alerted, MasterState, News};
 use dsau_cluster::config_files::ConfigKind;
+use dsau_cluster::control::unrecorded;
 use dsau_cluster::engine::{Engine, EngineState, LocalRunner};
 use dsau_cluster::history::{Event, PlannedHalts};
 use dsau_cluster::node::protocol::{Reply, Request};
@@ -171,10 +172,22 @@ fn compose(site: &Site, nodes: &ClusterNodes, news: &News<'_>, events: &[Event])
         Some(_) => {
             subjects.push("no master".to_string());
             let _ = writeln!(text, "no master: no node of cluster {cluster} runs the package {CSYNC}");
-            for node in site.node_names() {
-                if nodes.member(node).is_none() {
-                    let _ = writeln!(text, "    node {node} does not answer, and may still be running it");
-                }
+            let state = nodes.running().map(|(_, state)| state);
+            for node in site
+                .node_names()
+                .into_iter()
+                .filter(|node| nodes.member(node).is_none())
+            {
+                let is_unaccounted = |state: &EngineState| {
+                    state.node(node).is_none_or(|known| known.online)
+                        || unrecorded(state).any(|other| other.name == node)
+                };
+                let what = if state.as_ref().is_none_or(is_unaccounted) {
+                    "does not answer, and may still be running it"
+                } else {
+                    "was fenced or halted"
+                };
+                let _ = writeln!(text, "    node {node} {what}");
             }
 
             let latest: Vec<&Event> = events

@@ -138,6 +138,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
     super::warn_unfenced(&TOOL, &proposal);
     if checks_applied {
+        for trouble in proposal.edited_files() {
+            stderr_line(&format!("{}: warning: {}", TOOL.name, trouble.what));
+            stderr_line(&format!("  hint: {}", trouble.hint));
+        }
         print_reasons(&warnings.into_inner().unwrap_or_default())?;
     } else {
         super::preview::announce(&TOOL, &proposal, &paths);

@@ -8,8 +8,8 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Running, Survey, detach_node, empty_node, halt_node};
-use dsau_cluster::engine::EngineError;
+use dsau_cluster::control::{ControlError, Running, Survey, confirm_left, detach_node, empty_node, halt_node};
+use dsau_cluster::engine::{Engine, EngineError, EngineState};
 use dsau_cluster::node::Member;
 use dsau_cluster::node::protocol::Request;
 
@@ -91,7 +91,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let needs_only_mark = options.stay_out && is_halted;
         if !needs_only_mark {
             let was_out = before.node(&member.name).is_some_and(|info| info.stays_out);
-            halt(&site, member, &options, args).inspect_err(|_| {
+            halt(&site, member, &options, args, before.state().filter(|_| is_attended)).inspect_err(|_| {
                 if options.stay_out && !was_out {
                     let _ = member.ask(&Request::StayOut { stays_out: false });
                 }
@@ -118,14 +118,34 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     }
 }
 
-fn halt(site: &Site, member: &Member, options: &Options, args: &super::Args) -> Result<(), ControlError> {
+/// With the state `before` the halt, another node is asked whether this one was fenced instead.
+fn halt(
+    site: &Site,
+    member: &Member,
+    options: &Options,
+    args: &super::Args,
+    before: Option<&EngineState>,
+) -> Result<(), ControlError> {
     let say = super::progress_printer(&TOOL, options.verbose);
     super::record(&TOOL, args, super::Effect::HaltsNode, &[&member.name], [member]);
-    let warning = if options.detach {
-        detach_node(member, &site.packages, &say)?
+    let halted = if options.detach {
+        detach_node(member, &site.packages, &say)
     } else {
-        halt_node(member, options.force, &say)?
+        halt_node(member, options.force, &say)
     };
+    // A lost connection is what a power cut looks like from here.
+    let may_be_fenced = matches!(
+        halted,
+        Ok(_) | Err(ControlError::Member(_) | ControlError::Engine(EngineError::Member(_)))
+    );
+    if let Some(before) = before.filter(|_| may_be_fenced) {
+        let mut others = site.node_names();
+        others.retain(|name| *name != member.name && before.node(name).is_some_and(|node| node.online));
+        if let Ok((witness, _)) = site.connect(&others).0.into_running() {
+            confirm_left(&Engine::new(&witness), &member.name, before)?;
+        }
+    }
+    let warning = halted?;
 
     // Record this halt as a success now, because a failure on a later node does not undo it.
     let succeeded = true;

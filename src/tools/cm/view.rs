@@ -126,6 +126,7 @@ impl View {
     /// Asks the nodes, which also brings the `published` reports up to date.
     fn add_details(&mut self, site: &Site, engine: &Engine<'_>, state: &EngineState, published: &mut Reports) {
         let (nodes, _) = site.connect(&site.node_names());
+        ask_daemons(&nodes, published);
         let mut node_reports = reports(site, &nodes);
         for (node, report) in &mut node_reports {
             // The fresh state of the node's connections replaces the published one. But only the published report knows whether the
@@ -243,6 +244,20 @@ fn lost(site: &Site, state: &EngineState, status: &ClusterStatus) -> Vec<Trouble
         .collect()
 }
 
+/// Replaces what the nodes have `published` about their daemons by what these say now.
+fn ask_daemons(nodes: &ClusterNodes, published: &mut Reports) {
+    for (member, reply) in nodes.members.iter().zip(nodes.ask_all(&Request::Daemons)) {
+        if let Ok(Reply::Daemons { problems }) = reply {
+            published.entry(member.name.clone()).or_default().daemons = problems;
+        }
+    }
+}
+
+/// Whether a check can end on this node. It would wait for each daemon that does not answer.
+fn can_check(published: &Reports, node: &str) -> bool {
+    published.get(node).is_none_or(|report| report.daemons.is_empty())
+}
+
 fn check_request(site: &Site) -> Request {
     Request::Readiness {
         packages: None,
@@ -258,7 +273,8 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
     if let Some(error) = failed.into_iter().find(|error| error.node() == target) {
         return Err(error.into());
     }
-    if let Some(member) = nodes.member(target) {
+    ask_daemons(&nodes, &mut reports);
+    if let Some(member) = nodes.member(target).filter(|_| can_check(&reports, target)) {
         match member.ask(&check_request(site)) {
             Ok(Reply::Readiness(check)) => reports.entry(member.name.clone()).or_default().check = Some(*check),
             Err(error) if !error.is_unknown_request() => return Err(error.into()),
@@ -283,8 +299,11 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
         .map(String::from)
         .collect();
     // A node whose periodic check is overdue is not asked, because a new check would probably hang too.
-    let is_due =
-        |name: &String| unchecked.contains(name) && published.get(name).is_none_or(|report| !report.is_overdue);
+    let is_due = |name: &String| {
+        unchecked.contains(name)
+            && can_check(published, name)
+            && published.get(name).is_none_or(|report| !report.is_overdue)
+    };
     let check = |member: &Member| {
         if is_due(&member.name) {
             member.ask(&check_request(site)).map(Some)

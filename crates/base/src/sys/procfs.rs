@@ -22,6 +22,8 @@ pub struct Stat {
     pub start: u64,
     /// It has ended, and its parent has not waited for it yet.
     pub zombie: bool,
+    /// A signal has stopped it.
+    pub stopped: bool,
 }
 
 impl Stat {
@@ -46,6 +48,7 @@ impl Stat {
             session: number(3)?,
             start: fields.get(19)?.parse().ok()?,
             zombie: matches!(*fields.first()?, "Z" | "X"),
+            stopped: *fields.first()? == "T",
         })
     }
 }

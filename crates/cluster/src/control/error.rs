@@ -131,6 +131,8 @@ pub enum ControlError {
     /// Pacemaker has not attempted the halt yet, for example because it waits for a node to be fenced.
     #[error("Package {package} is still running on node {node}: the cluster has not halted it yet")]
     HaltPending { package: String, node: String },
+    #[error("node {0} did not halt cleanly, so the cluster fences it")]
+    FencedInHalt(String),
     /// A node lacks an interface or an address of the cluster file.
     #[error("the network differs from the applied configuration: {0}")]
     NetworkChanged(String),
@@ -259,6 +261,9 @@ impl ControlError {
             )),
             ControlError::NameTaken { .. } => Some("choose another CLUSTER_NAME".to_string()),
             ControlError::Handover { from, to, .. } => Some(format!("apply the file of {from} first, then that of {to}")),
+            ControlError::FencedInHalt(node) => Some(format!(
+                "it may join again when it has booted; see 'cmviewcl --history', and /var/log/pacemaker/pacemaker.log on {node}"
+            )),
             ControlError::HaltPending { .. } => Some("see 'cmviewcl' for what the cluster is waiting for".to_string()),
             ControlError::Detached { node, .. } => Some(format!(
                 "reattach first: 'cmrunnode {node}', or 'cmruncl' if the cluster is halted"

@@ -5,18 +5,22 @@ use super::error::ControlError;
 use super::membership::absent::Absent;
 use super::membership::{detach, formation};
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineState, LocalRunner};
+use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
 use crate::history::Recorder;
 use crate::local_node::this_node;
-use crate::node::{HaltedNodes, fetch_history, follow_quorum_server, readiness};
-use crate::package::guard_units;
+use crate::node::{HaltedNodes, fetch_history, follow_quorum_server, logins, readiness};
+use crate::package::{guard_units, resources};
 use crate::plan::attributes;
 use crate::readiness::Readiness;
 use dsau_base::sys::Paths;
 
 /// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
-/// the applied files, the guards of units, the report on readiness and the history up to date.
+/// the applied files, root's logins, the guards of units, the report on readiness and the history up to date.
 pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
+    let watched = match Configuration::load(paths) {
+        Some(configuration) => readiness::watch_daemons(paths, &configuration.cluster, &this_node()),
+        None => Ok(()),
+    };
     let engine = Engine::new(&LocalRunner);
     let state = engine.state()?;
     if !state.quorate {
@@ -30,7 +34,7 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
     } else {
         report_readiness(paths, &state)
     };
-    maintained.and(reported)
+    maintained.and(reported).and(watched.map_err(ControlError::Readiness))
 }
 
 fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {
@@ -72,7 +76,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
     let connected = follow_quorum_server(paths);
     let here = this_node();
     // This node sets the attribute `FEATURES` below, and Pacemaker erases it when the node leaves. So its absence means that this node
-    // has just joined.
+    // has just joined, or that a crash of pacemaker-attrd has erased all its attributes.
     if state.attribute(&here, attributes::FEATURES).is_none() {
         let unknown = formation::account(engine, state, &Absent::Awaited, paths);
         // The applied files list a node that Pacemaker does not know, so one of the two is out of date.
@@ -84,7 +88,11 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
             return connected.map_err(ControlError::QuorumDevice);
         }
         detach::note_join(engine, &here)?;
-        engine.node_attribute(attributes::FEATURES, &here, Some("1"))?;
+        restore_attributes(paths, engine, state, &here)?;
+    }
+    let level = attributes::FEATURE_LEVEL.to_string();
+    if state.attribute(&here, attributes::FEATURES) != Some(&level) {
+        engine.node_attribute(attributes::FEATURES, &here, Some(&level))?;
     }
 
     let reattached = detach::finish_join(engine, state, &here);
@@ -97,6 +105,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
             engine.node_attribute(attributes::UNGUARDED, &here, failure.as_deref())?;
         }
         Recorder::new(paths, &configuration, &here).maintain(state, fetch_history);
+        logins::start_if_due(paths, &configuration.cluster, state, &here);
     }
 
     // A failure of one of these steps has not prevented the others, and is reported only here.
@@ -105,4 +114,19 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         .and(current)
         .and(reattached)
         .and(remembered)
+}
+
+/// Sets the attributes again that only this node knows. After a join, Pacemaker's probes do that too, but none follows a crash.
+fn restore_attributes(paths: &Paths, engine: &Engine<'_>, state: &EngineState, here: &str) -> Result<(), EngineError> {
+    resources::publish_all(paths);
+    for package in state.packages_on(Some(here)) {
+        // On a node with a ban, an instance of a multi-node package is halted by the lack of this attribute.
+        let is_up = state
+            .instances(&package)
+            .any(|one| one.role == "Started" && one.pending.is_none() && one.nodes == [here]);
+        if is_up && !state.is_banned(&package, here) && state.attribute(here, &attributes::owner(&package)).is_none() {
+            engine.node_attribute(&attributes::owner(&package), here, Some("1"))?;
+        }
+    }
+    Ok(())
 }

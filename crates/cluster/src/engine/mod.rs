@@ -6,6 +6,7 @@
 //! The CIB (cluster information base) is Pacemaker's configuration and status. A package is a resource in it. While the "switching" of a
 //! package is disabled, Pacemaker neither starts nor moves it by itself.
 
+mod bans;
 mod connections;
 mod modes;
 mod monitor;
@@ -22,6 +23,7 @@ pub(crate) use monitor::halt_failed_on;
 pub use monitor::{EngineNode, EngineState, Failure, Fencing, Resource, package_of, parse, running_on};
 pub(crate) use private::{escape_non_ascii, has_value};
 pub use recent::RecentState;
+pub(crate) use runner::HastyRunner;
 pub use runner::{EngineError, EngineTool, LocalRunner, Runner, ToolOutput, run_program, tool_time_limit};
 pub use simulation::{NodeEvent, Simulation, Step, StepKind};
 pub use votes::Votes;
@@ -168,22 +170,6 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// Enables or disables a package on one node (`cmmodpkg -n`). The node's failures are forgotten when it is enabled.
-    pub fn set_node_switching(&self, package: &str, node: &str, enabled: bool) -> Result<(), EngineError> {
-        self.node_attribute(&attributes::disabled(package), node, (!enabled).then_some("1"))?;
-        if enabled {
-            self.forget_failures(package, Some(node))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Halts the instance of a package that runs on several nodes, and keeps it down there.
-    pub fn release(&self, package: &str, node: &str) -> Result<(), EngineError> {
-        self.node_attribute(&attributes::disabled(package), node, Some("1"))?;
-        self.node_attribute(&attributes::owner(package), node, None)
-    }
-
     /// Permits a package whose switching is disabled to start on a node, or withdraws that permit after the start.
     pub fn permit_start(&self, package: &str, node: &str, permitted: bool) -> Result<(), EngineError> {
         self.node_attribute(&attributes::permit(package), node, permitted.then_some("1"))
@@ -253,11 +239,15 @@ impl<'a> Engine<'a> {
 
     /// Notes that a node runs nothing that Pacemaker has to probe for, or takes that back. It outlasts the membership.
     pub fn set_left(&self, node: &str, left: bool) -> Result<(), EngineError> {
-        let mut args = vec!["--node", node, "--name", attributes::LEFT, "--lifetime", "forever"];
-        if left {
-            args.extend(["--update", "1"]);
-        } else {
-            args.push("--delete");
+        self.permanent_attribute(attributes::LEFT, node, left.then_some("1"))
+    }
+
+    /// Sets or deletes an attribute in the configuration of a node.
+    fn permanent_attribute(&self, name: &str, node: &str, value: Option<&str>) -> Result<(), EngineError> {
+        let mut args = vec!["--node", node, "--name", name, "--lifetime", "forever"];
+        match value {
+            Some(value) => args.extend(["--update", value]),
+            None => args.push("--delete"),
         }
         // `delete` serves for the update too: all it adds is to tolerate a missing attribute.
         self.delete(EngineTool::CrmAttribute, &args)
@@ -338,13 +328,27 @@ impl<'a> Engine<'a> {
 fn failed(tool: EngineTool, status: i32, output: &ToolOutput) -> EngineError {
     let message = [&output.stderr, &output.stdout]
         .into_iter()
-        .find_map(|text| text.lines().map(str::trim).find(|line| !line.is_empty()))
-        .unwrap_or("no error message");
+        .find_map(|text| first_message(text))
+        .unwrap_or_else(|| "no error message".into());
     EngineError::Failed {
         program: tool.program(),
         status,
         said: message.chars().take(300).collect(),
     }
+}
+
+/// A tool that was asked for XML also reports its errors so, and cibadmin(8) repeats the XML that it has refused.
+fn first_message(text: &str) -> Option<String> {
+    let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);
+    let in_xml = between("<error>", "</error>").or_else(|| between(" message=\"", "\""));
+    let text = in_xml
+        .and_then(|escaped| quick_xml::escape::unescape(escaped).ok())
+        .unwrap_or(text.into());
+    let line = text
+        .lines()
+        .map(str::trim)
+        .find(|line| !line.is_empty() && !line.starts_with('<'))?;
+    Some(line.to_string())
 }
 
 /// The packages that have a constraint `sg-PACKAGE-noauto` in this XML, which disables their switching.

@@ -15,6 +15,12 @@ impl Engine<'_> {
         self.tool(EngineTool::AttrdUpdater, &args, "").map(drop)
     }
 
+    /// As [`Self::set_private_attribute`], for another node.
+    pub fn set_private_attribute_of(&self, node: &str, name: &str, value: &str) -> Result<(), EngineError> {
+        let args = ["--name", name, "--node", node, "--private", "--update", value];
+        self.tool(EngineTool::AttrdUpdater, &args, "").map(drop)
+    }
+
     /// The values of such an attribute, by node.
     pub fn private_attribute(&self, name: &str) -> Result<BTreeMap<String, String>, EngineError> {
         let tool = EngineTool::AttrdUpdater;

@@ -147,7 +147,16 @@ pub struct LocalRunner;
 
 impl Runner for LocalRunner {
     fn run(&self, tool: EngineTool, args: &[&str], stdin: &str) -> Result<ToolOutput, EngineError> {
-        run_tool(tool, args, stdin, None)
+        run_tool(tool, args, stdin, None, tool_time_limit(args))
+    }
+}
+
+/// This node, with a time limit for each tool in place of [`tool_time_limit`].
+pub(crate) struct HastyRunner(pub Duration);
+
+impl Runner for HastyRunner {
+    fn run(&self, tool: EngineTool, args: &[&str], stdin: &str) -> Result<ToolOutput, EngineError> {
+        run_tool(tool, args, stdin, None, self.0)
     }
 }
 
@@ -157,6 +166,7 @@ pub(super) fn run_tool(
     args: &[&str],
     stdin: &str,
     cib_file: Option<&Path>,
+    limit: Duration,
 ) -> Result<ToolOutput, EngineError> {
     let program = tool.program();
     let start_error = |error: io::Error| match error.kind() {
@@ -174,7 +184,6 @@ pub(super) fn run_tool(
         command.env_remove(name);
     }
 
-    let limit = tool_time_limit(args);
     run_command(&mut command, stdin, limit)
         .map_err(start_error)?
         .ok_or(EngineError::Silent {

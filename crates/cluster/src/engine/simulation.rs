@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::runner::run_tool;
+use super::runner::{run_tool, tool_time_limit};
 use super::{Engine, EngineError, EngineTool, Runner, ToolOutput, package_of};
 use crate::plan::attributes;
 use crate::plan::xml::Element;
@@ -211,7 +211,7 @@ impl Runner for Simulation {
             | EngineTool::CrmMon
             | EngineTool::Cibadmin
             | EngineTool::CrmAttribute
-            | EngineTool::CrmSimulate => return run_tool(tool, args, stdin, Some(&self.file)),
+            | EngineTool::CrmSimulate => return run_tool(tool, args, stdin, Some(&self.file), tool_time_limit(args)),
             // These would act on the real cluster.
             _ => return Err(EngineError::answer(tool, "it cannot be simulated")),
         }

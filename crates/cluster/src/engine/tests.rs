@@ -85,6 +85,25 @@ fn deleting_what_is_not_there_succeeds() {
 }
 
 #[test]
+fn error_has_no_xml() {
+    for (output, expected) in [
+        (
+            "<pacemaker-result>\n<status code=\"1\" message=\"Error occurred\">\n<errors>\n<error>Can&apos;t connect</error>",
+            "Can't connect",
+        ),
+        (
+            "<pacemaker-result>\n<status code=\"1\" message=\"Error occurred\"/>",
+            "Error occurred",
+        ),
+        ("<failed>\n  <failed_update id=\"a\"/>\n</failed>", "no error message"),
+    ] {
+        let runner = Recorded::new(&[("crm_mon", 1, output)]);
+        let error = Engine::new(&runner).state().unwrap_err();
+        assert_eq!(error.to_string(), format!("crm_mon failed with status 1: {expected}"));
+    }
+}
+
+#[test]
 fn halted_node_is_not_a_failure_of_the_tool() {
     let runner = Recorded::new(&[("crm_mon", DISCONNECTED, "")]);
     let error = Engine::new(&runner).state().unwrap_err();

@@ -13,7 +13,7 @@ use super::config::StagedConfig;
 use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NOT_UNDERSTOOD, NodeInfo, Reply, Request, VERSION};
 use super::readiness;
 use super::remote::{Remote, root_ssh};
-use super::{boot_units, certificate, daemons, fencing, lock_device, programs, roles};
+use super::{boot_units, certificate, daemon_health, daemons, fencing, lock_device, logins, programs, roles};
 use crate::alerted::Alerted;
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
@@ -158,6 +158,18 @@ impl NodeAgent {
                     Ok(check) => return Reply::Readiness(Box::new(check)),
                     Err(error) => Err(format!("cannot check its readiness: {error}")),
                 }
+            }
+            Request::Daemons => {
+                let problems = daemon_health::problems(&this_node());
+                return Reply::Daemons { problems };
+            }
+            Request::Vouch { asker, node } => match logins::vouch(&self.paths, asker, node) {
+                Ok(keys) => return Reply::Keys(keys),
+                Err(why) => Err(why),
+            },
+            Request::Remembers { node } => {
+                let remembers = logins::remembers(&self.paths, node);
+                return Reply::Remembers { remembers };
             }
             Request::AnswerStandby { question } => return self.pass_on("answer-standby", question),
             Request::Inventory { question } => return self.pass_on("inventory", question),
@@ -400,6 +412,9 @@ impl NodeAgent {
                 .read(&self.paths)
                 .and_then(|text| String::from_utf8(text).ok()),
             auth_key: ConfigKind::AuthKey.read(&self.paths),
+            corosync_conf: ConfigKind::Corosync
+                .read(&self.paths)
+                .map(|text| String::from_utf8_lossy(&text).into_owned()),
             corosync: programs::runs("corosync"),
             pacemaker: programs::runs("pacemakerd"),
             packages: package::present(&self.paths),

@@ -15,6 +15,7 @@ use crate::package::disks::{Source, Storage, Use};
 use crate::package::{NodeRequest, ServiceState};
 use crate::plan::{Detached, FenceTimes};
 use crate::readiness::Check;
+use dsau_fanout::fan::trust::peers::PeerKeys;
 
 /// Grows when an older agent would misunderstand a request.
 pub const VERSION: u32 = 1;
@@ -109,6 +110,12 @@ pub enum Request {
         #[serde(skip)]
         fence_time: Duration,
     },
+    /// Ask the daemons of Corosync and Pacemaker now.
+    Daemons,
+    /// Send the ssh keys of the running node `node` to the running node `asker`.
+    Vouch { asker: String, node: String },
+    /// Report whether root still has the ssh keys of a node that was removed.
+    Remembers { node: String },
     /// Pass the question of a standby's cfagent(8) to `cmserviced answer-standby`. Answered by [`Reply::Tool`].
     AnswerStandby { question: String },
     /// Pass a question to `cmserviced inventory`. Answered by [`Reply::Tool`].
@@ -266,6 +273,12 @@ pub enum Reply {
     },
     /// To [`Request::Readiness`].
     Readiness(Box<Check>),
+    /// To [`Request::Daemons`].
+    Daemons { problems: Vec<String> },
+    /// To [`Request::Vouch`].
+    Keys(PeerKeys),
+    /// To [`Request::Remembers`].
+    Remembers { remembers: bool },
     /// To [`Request::History`].
     History {
         /// Oldest first.
@@ -307,6 +320,9 @@ pub struct NodeInfo {
     pub applied: Option<String>,
     /// The key of the cluster's communication, if there is one.
     pub auth_key: Option<Vec<u8>>,
+    /// Its corosync.conf. Versions up to 0.7.0 do not send it.
+    #[serde(default)]
+    pub corosync_conf: Option<String>,
     /// Corosync runs.
     pub corosync: bool,
     /// Pacemaker runs.

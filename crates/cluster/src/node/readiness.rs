@@ -11,10 +11,11 @@ use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use super::fencing::{check_devices, check_fence_tools};
+use super::{Member, daemon_health, root_ssh};
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineState, LocalRunner, ServerConnection, escape_non_ascii};
+use crate::engine::{Engine, EngineState, HastyRunner, LocalRunner, ServerConnection, escape_non_ascii};
 use crate::files;
 use crate::local_node::this_node;
 use crate::model::{ClusterConfig, PackageConfig};
@@ -33,6 +34,8 @@ const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 const INTERVAL: u64 = 60;
 /// A check that takes longer than this many seconds, besides its fence devices, hangs.
 const OVERDUE: u64 = 160;
+/// The seconds between two looks at the daemons.
+const DAEMON_INTERVAL: u64 = 20;
 /// The seconds by which an answer of the quorum server may be late.
 const ECHO_DELAY: u64 = 2;
 /// How long a command waits for a check that is running already, besides its fence devices.
@@ -48,6 +51,9 @@ struct Stored {
     due_since: Option<u64>,
     /// The last answer of the quorum server, and when it was first seen.
     echo: Option<(String, u64)>,
+    /// What was wrong with the daemons at the last look, and when that was.
+    #[serde(default)]
+    daemons: (Vec<String>, u64),
 }
 
 impl Stored {
@@ -64,7 +70,7 @@ impl Stored {
     }
 }
 
-fn now() -> u64 {
+pub(super) fn now() -> u64 {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(0, |time| Duration::from(time).as_secs())
 }
 
@@ -91,7 +97,8 @@ fn update(
     known: Option<&Report>,
     change: impl FnOnce(&mut Stored),
 ) -> io::Result<Report> {
-    let mut connections = Engine::new(&LocalRunner).connections(cluster.quorum_server.is_some());
+    let runner = HastyRunner(daemon_health::ANSWER);
+    let mut connections = Engine::new(&runner).connections(cluster.quorum_server.is_some());
     let limit = OVERDUE + fence_query_time(cluster).as_secs();
     let lock = lock_file(paths, "update")?;
     lock::exclusive(&lock)?;
@@ -109,13 +116,47 @@ fn update(
         connections,
         is_overdue: is_lost || stored.due_since.is_some_and(|since| now() > since + limit),
         check: stored.check,
+        daemons: stored.daemons.0,
     };
     if known != Some(&report) {
-        // This fails on a halted node. A running one repeats it.
-        let value = escape_non_ascii(&serde_json::to_string(&report)?);
-        let _ = Engine::new(&LocalRunner).set_private_attribute(ATTRIBUTE, &value);
+        publish(cluster, &report)?;
     }
     Ok(report)
+}
+
+/// A failure is ignored: on a halted node it is expected, and a running one tries again.
+fn publish(cluster: &ClusterConfig, report: &Report) -> io::Result<()> {
+    let value = escape_non_ascii(&serde_json::to_string(report)?);
+    let runner = HastyRunner(daemon_health::ANSWER);
+    if Engine::new(&runner).set_private_attribute(ATTRIBUTE, &value).is_ok() || report.daemons.is_empty() {
+        return Ok(());
+    }
+
+    // The daemon that would publish the report is among those that do not work. Its last report must not go on saying that all is well.
+    let here = this_node();
+    for node in cluster.nodes.iter().filter(|node| *node.name != here) {
+        let Ok(member) = Member::remote(&node.name, node.ips(), &root_ssh()) else {
+            continue;
+        };
+        if Engine::new(&member)
+            .set_private_attribute_of(&here, ATTRIBUTE, &value)
+            .is_ok()
+        {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Looks at the daemons if that is due. It must come before all periodic work that would wait for one of them.
+pub(crate) fn watch_daemons(paths: &Paths, cluster: &ClusterConfig, node: &str) -> io::Result<()> {
+    let stored = fs::read(paths.at(RESULT)).unwrap_or_default();
+    let (known, seen_at) = serde_json::from_slice::<Stored>(&stored).unwrap_or_default().daemons;
+    if known.is_empty() && now() < seen_at + DAEMON_INTERVAL {
+        return Ok(());
+    }
+    let problems = daemon_health::problems(node);
+    update(paths, cluster, None, |stored| stored.daemons = (problems, now())).map(drop)
 }
 
 /// The periodic work of a running node: publishes its connections, and starts a check if one is due. Returns the reports of all nodes.

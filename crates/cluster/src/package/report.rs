@@ -7,6 +7,7 @@ use super::parameters::Parameters;
 use super::settings::Settings;
 use super::state::{FAILURE, StateDir};
 use super::tool;
+use crate::engine::{Engine, HastyRunner};
 use crate::plan::{self, attributes};
 use dsau_base::sys::Paths;
 
@@ -46,6 +47,8 @@ fn set_attribute(parameters: &Parameters, name: &str, value: Option<&str>) {
 fn disable_here(parameters: &Parameters) {
     let name = attributes::disabled(&parameters.package);
     set_attribute(parameters, &name, Some("1"));
+    // If this fails, the package stays away all the same, unless a daemon crashes too.
+    let _ = Engine::new(&HastyRunner(TIMEOUT)).secure_ban(&parameters.package, &parameters.node);
 }
 
 /// Keeps the package from starting anywhere until it is enabled again.

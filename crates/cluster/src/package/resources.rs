@@ -95,8 +95,8 @@ fn publish(name: &str, value: Option<&str>) {
     let _ = tool::run(&["attrd_updater", "--name", &attribute, &change]);
 }
 
-/// Sets the node attributes again, which a restart of the cluster loses.
-pub(super) fn publish_all(paths: &Paths) {
+/// Sets the node attributes again, which a restart of the cluster or of pacemaker-attrd loses.
+pub(crate) fn publish_all(paths: &Paths) {
     for entry in fs::read_dir(directory(paths)).into_iter().flatten().flatten() {
         if let Some(name) = entry.file_name().to_str().filter(|name| !name.starts_with('.')) {
             publish(name, stored(paths, name).as_deref());

@@ -100,8 +100,20 @@ impl Readiness<'_> {
 
     /// Whether a node could run a package. None if it has not said so.
     pub fn is_ready(&self, package: &PackageConfig, node: &str) -> Option<bool> {
+        if !self.daemon_problems(node).is_empty() {
+            return Some(false);
+        }
         self.checks().get(node)?.packages.get(&*package.name)?;
         Some(self.package_problems(package).iter().all(|(other, _)| *other != node))
+    }
+
+    /// The daemons of a node that is leaving end one by one, so they do not count.
+    fn daemon_problems(&self, node: &str) -> &[String] {
+        let is_staying = self.state.node(node).is_some_and(|node| node.online && !node.shutdown);
+        match self.reports.get(node) {
+            Some(report) if is_staying => &report.daemons,
+            _ => &[],
+        }
     }
 
     /// Whether every running node that has said anything has the vote of the quorum server.
@@ -162,6 +174,15 @@ impl Readiness<'_> {
         for package in self.packages {
             for (node, why) in self.package_problems(package) {
                 troubles.push(Trouble::not_ready(node, &package.name, &why, RECHECK));
+            }
+            for node in package.nodes_in(self.cluster) {
+                let problems = self.daemon_problems(node);
+                if !problems.is_empty() {
+                    let hint = format!(
+                        "see /var/log/pacemaker/pacemaker.log there; if it does not recover, run 'cmcheckconf --reset {node}' on another node"
+                    );
+                    troubles.push(Trouble::not_ready(node, &package.name, &problems.join("; "), &hint));
+                }
             }
         }
 

@@ -23,6 +23,8 @@ pub struct Report {
     pub check: Option<Check>,
     /// The next check should have ended long ago.
     pub is_overdue: bool,
+    /// What is wrong with the daemons of Corosync and Pacemaker.
+    pub daemons: Vec<String>,
 }
 
 /// The result of a check.

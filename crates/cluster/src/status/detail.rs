@@ -274,9 +274,7 @@ fn package_detail(
         current: owners.iter().any(|owner| owner == node),
         is_ready: None,
         // Both a command and an earlier failure on the node disable the package there. In a halted cluster, neither applies.
-        switching: state.is_none_or(|state| {
-            state.attribute(node, &attributes::disabled(name)).is_none() && state.fail_count(node, name) == 0
-        }),
+        switching: state.is_none_or(|state| !state.is_banned(name, node) && state.fail_count(node, name) == 0),
     });
     let nodes: Vec<PackageNode> = nodes.collect();
 

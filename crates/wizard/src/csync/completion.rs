@@ -1,7 +1,9 @@
 //! Completes cluster members that have joined without the master's key or the files of the package `csync`, such as a node that was
-//! installed anew. Without them, a member cannot become the master.
+//! installed anew. Without them, a member cannot become the master. A member that was down also learns which members were added and
+//! removed meanwhile, since it accepts the master's key only from their addresses.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,16 +11,21 @@ use std::time::{Duration, Instant};
 use dsau_base::digest::{hex, sha256};
 use dsau_base::hosts::{HostName, kernel_host_name};
 use dsau_base::sys::Paths;
+use dsau_cluster::configuration::Configuration;
 use dsau_cluster::engine::{Engine, LocalRunner};
+use dsau_cluster::model::Node;
 use dsau_setup::remote::SshRemote;
 use dsau_transfer::keys::KeyStore;
 
 use crate::remote::client;
+use crate::site::local::USER;
 
 /// The time between two checks of the members.
 const INTERVAL: Duration = Duration::from_secs(20);
 /// A member that could not be completed is tried again after this time.
 const RETRY: Duration = Duration::from_secs(600);
+/// The same for one that could not be asked. The logins with a member that was down take a moment to catch up.
+const LOGIN_RETRY: Duration = Duration::from_secs(30);
 
 /// The state of a member that is up: whether it has the master's key and the files of the package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +33,7 @@ enum Member {
     /// The member was not up at the previous check. It is left alone until the next one, because cmapplyconf(8) may be configuring it.
     New,
     Complete,
+    /// With the time of the next try.
     Failed(Instant),
 }
 
@@ -54,11 +62,9 @@ fn check_members(paths: &Paths, members: &mut BTreeMap<String, Member>) {
         .map(|node| node.name.clone())
         .collect();
     for node in due(members, &up, Instant::now()) {
-        let done = complete(paths, &node);
-        let state = if done {
-            Member::Complete
-        } else {
-            Member::Failed(Instant::now())
+        let state = match complete(paths, &node) {
+            Ok(()) => Member::Complete,
+            Err(pause) => Member::Failed(Instant::now() + pause),
         };
         members.insert(node, state);
     }
@@ -74,37 +80,58 @@ fn due(members: &mut BTreeMap<String, Member>, up: &[String], now: Instant) -> V
                 members.insert(node.clone(), Member::New);
             }
             Some(Member::New) => due.push(node.clone()),
-            Some(Member::Failed(at)) if now.duration_since(*at) >= RETRY => due.push(node.clone()),
+            Some(Member::Failed(at)) if now >= *at => due.push(node.clone()),
             Some(_) => {}
         }
     }
     due
 }
 
-/// Runs csync_dispatcher(1) for a member that lacks the key or the files. Returns whether the member has them afterwards.
+/// The addresses from which the master can call a member: those of all members, and that of the package.
+fn master_addresses(paths: &Paths) -> Vec<IpAddr> {
+    let store = KeyStore::at(paths.ppkeys());
+    let own = store.load_local().ok().map(|key| key.public());
+    let trusted = store.all_trusted().unwrap_or_default().into_iter();
+    trusted
+        .filter(|trusted| trusted.user == USER && Some(&trusted.key) == own.as_ref() && !trusted.address.is_loopback())
+        .map(|trusted| trusted.address)
+        .collect()
+}
+
+/// Runs csync_dispatcher(1) for a member that lacks the key or the files. The error is the time until the next try.
 #[expect(
     clippy::disallowed_methods,
     reason = "the dispatcher limits each of its steps, and rolls back if one fails"
 )]
-fn complete(paths: &Paths, node: &str) -> bool {
-    let Ok(own) = KeyStore::at(paths.ppkeys()).load_local() else {
-        return false;
+fn complete(paths: &Paths, node: &str) -> Result<(), Duration> {
+    let key = KeyStore::at(paths.ppkeys()).load_local().map_err(|_| RETRY)?.public();
+    let remote = SshRemote::new(None, None);
+    let unreachable = |error| {
+        ::log::warn!("cannot check whether the member {node} has the master's key: {error}");
+        LOGIN_RETRY
     };
 
-    let wanted = hex(&sha256(own.public().pem().as_bytes()));
-    match client::member_key(node).run(&SshRemote::new(None, None)) {
-        Ok(Some(key)) if key == wanted => return true,
-        Ok(_) => ::log::warn!("the member {node} is missing the master's key or files; installing them"),
-        Err(error) => {
-            ::log::warn!("cannot check whether the member {node} has the master's key: {error}");
-            return false;
-        }
+    if client::member_key(node).run(&remote).map_err(unreachable)? == Some(hex(&sha256(key.pem().as_bytes()))) {
+        let mut addresses = master_addresses(paths);
+        // A member that was added has the key for all addresses in the cluster file, and the others only for those of its name.
+        let nodes = Configuration::load(paths)
+            .map(|applied| applied.cluster.nodes)
+            .unwrap_or_default();
+        addresses.extend(nodes.iter().flat_map(Node::ips));
+        return client::trust_only(node, &addresses, &key)
+            .run(&remote)
+            .map_err(unreachable);
     }
 
+    ::log::warn!("the member {node} is missing the master's key or files; installing them");
     let program = paths.opt().join("bin/csync_dispatcher");
     // The dispatcher writes its errors to the system log.
     let status = Command::new(program).args(["MEMBER_ADDED:", node]).status();
-    status.is_ok_and(|status| status.success())
+    if status.is_ok_and(|status| status.success()) {
+        Ok(())
+    } else {
+        Err(RETRY)
+    }
 }
 
 #[cfg(test)]
@@ -121,7 +148,7 @@ mod tests {
         assert_eq!(due(&mut members, &both, now), ["a"]);
         members.insert("a".to_string(), Member::Complete);
         assert_eq!(due(&mut members, &both, now), ["b"]);
-        members.insert("b".to_string(), Member::Failed(now));
+        members.insert("b".to_string(), Member::Failed(now + RETRY));
         assert_eq!(due(&mut members, &both, now), [""; 0]);
         assert_eq!(due(&mut members, &both, now + RETRY), ["b"]);
         due(&mut members, &[], now);

@@ -5,18 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use dsau_base::digest::{hex, sha256};
 use dsau_base::rcconf::{RcFile, UnknownLines};
 use dsau_base::sys::{Paths, environment};
+use dsau_cluster::configuration::Configuration;
+use dsau_cluster::model::Node;
 use dsau_master::{Master, secrets};
 use dsau_transfer::keys::KeyStore;
 use nix::unistd::{Group, User};
 use serde::{Deserialize, Serialize};
 
 use super::room::{self, Room};
+use crate::names::{NameService, SystemNameService};
 use crate::site::local;
 
 const CRONTABS: [&str; 3] = [
@@ -37,6 +41,8 @@ const VIEWER_RULE: &str = "/etc/sudoers.d/dsau-viewers";
 enum Item {
     /// The master's key.
     Key,
+    /// The master's key is trusted for this address of a member, which calls from there when it is the master.
+    Trust(IpAddr),
     /// The control script of the package.
     Script,
     /// cfservd is configured, and not masked.
@@ -131,6 +137,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
             .chain(alert_programs(paths))
             .map(Item::Program),
     );
+    items.extend(member_addresses(paths).into_iter().map(Item::Trust));
     items.extend(users.into_iter().map(Item::Account));
     items.extend(viewers.into_iter().map(Item::Viewer));
 
@@ -153,6 +160,19 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
             value: String::new(),
         });
     items.into_iter().filter_map(need).chain(room).collect()
+}
+
+/// The address of each member's name, if the cluster file has it. The members need not agree on the others.
+fn member_addresses(paths: &Paths) -> Vec<IpAddr> {
+    let nodes = Configuration::load(paths)
+        .map(|applied| applied.cluster.nodes)
+        .unwrap_or_default();
+    let addresses = |node: &Node| {
+        let mut addresses = SystemNameService.addresses(&node.name);
+        addresses.retain(|address| node.ips().contains(address));
+        addresses
+    };
+    nodes.iter().flat_map(addresses).collect()
 }
 
 /// What this member, `node`, lacks.
@@ -241,6 +261,9 @@ impl Item {
     fn value(&self, paths: &Paths) -> Option<String> {
         let exists = match self {
             Item::Key => return Some(KeyStore::at(paths.ppkeys()).load_local().ok()?.public().pem()),
+            Item::Trust(address) => {
+                return Some(KeyStore::at(paths.ppkeys()).trusted(local::USER, *address).ok()??.pem());
+            }
             Item::Script => return Some(hex(&sha256(active_lines(&paths.at(SCRIPT)).join("\n").as_bytes()))),
             Item::LogDirectory => {
                 // The directory is on the package if its parent is the mount point that the control script names as `FS[0]`.
@@ -296,6 +319,10 @@ impl Item {
                 format!(
                     "remove /var/opt/dsau/cfengine/ppkeys/localhost.* on {node} if it is a standby, and {dispatch}"
                 ),
+            ),
+            Item::Trust(address) => (
+                format!("it would refuse a master at {address}"),
+                format!("the master corrects that within a minute after a node has joined; otherwise {dispatch}"),
             ),
             Item::Script => (format!("{SCRIPT} differs from the master's"), dispatch),
             Item::Server => (

@@ -229,6 +229,12 @@ pub fn trust(host: &str, master: &ResolvedHost, key: &PublicKey) -> ClientStep<(
     simple_step("storing the master's key", call, |_| Ok(()))
 }
 
+/// Has a member trust the key of all members at these addresses, and at no others.
+pub(crate) fn trust_only(host: &str, addresses: &[IpAddr], key: &PublicKey) -> ClientStep<()> {
+    let call = call(host, scripts::TRUST_ONLY, to_words(addresses), key.pem().as_bytes());
+    simple_step("storing the master's key", call, |_| Ok(()))
+}
+
 /// Removes the trusted keys of another host.
 pub fn distrust(host: &str, other: &ResolvedHost) -> ClientStep<()> {
     let call = call(host, scripts::DISTRUST, to_words(&other.addresses), b"");

@@ -15,7 +15,7 @@ use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::action::{Checks, record_restart};
 use dsau_cluster::control;
-use dsau_cluster::node::readiness;
+use dsau_cluster::node::{logins, readiness};
 use dsau_cluster::package::{
     ActionFailure, Agent, Parameters, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
 };
@@ -39,7 +39,7 @@ const SHARES_MOUNT: &str = "shares-mount";
 const RELEASE_LOGS: &str = "release-logs";
 /// The action that tells another node which files of the packages this node has.
 const INVENTORY: &str = "inventory";
-const ACTIONS: [&str; 22] = [
+const ACTIONS: [&str; 23] = [
     "start",
     "stop",
     "monitor",
@@ -52,6 +52,7 @@ const ACTIONS: [&str; 22] = [
     keeper::KEEPER,
     VOTES,
     readiness::CHECK,
+    logins::ACTION,
     UNGUARD,
     "start-service",
     "stop-service",
@@ -145,6 +146,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         checked.map_err(|error| Fail::new(Exit::Failed, "cannot check the readiness of this node").because(error))?;
         return Ok(Exit::Done);
     }
+    if action == logins::ACTION {
+        return catch_up_logins(&paths);
+    }
 
     if action == VOTES {
         return match control::keep_votes(&paths) {
@@ -154,6 +158,16 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
 
     package_action(action, &paths)
+}
+
+/// Nobody reads the output of this action, so it writes to the system log.
+fn catch_up_logins(paths: &Paths) -> Result<Exit, Fail> {
+    let lines = logins::catch_up(paths)
+        .unwrap_or_else(|error| vec![format!("cannot check the logins between the nodes: {error}")]);
+    for line in lines {
+        dsau_base::log::notice(c"cmserviced", &line);
+    }
+    Ok(Exit::Done)
 }
 
 /// Runs an action on the package whose parameters Pacemaker has put in the environment.

@@ -146,12 +146,25 @@ pub(super) fn quiet_output(master: &Host, tool: &str, arguments: &[OsString], ma
     Some(text.to_vec())
 }
 
+/// Whether the master answers without a question, is the machine `host`, and has this process.
+pub fn has_process(master: &Host, host: &str, pid: u32) -> bool {
+    let script = r#"[ "$(uname -n)" = "$1" ] && [ -d "/proc/$2" ]"#;
+    let words = ssh::multiline_script(script, &[host.as_bytes(), pid.to_string().as_bytes()]);
+    let has_terminal = false;
+    let mut command = login_command(master, &words, has_terminal);
+    session::new_session(&mut command);
+    child::output(&mut command, QUIET_TIMEOUT).is_ok_and(|output| output.status.success())
+}
+
 fn ssh_command(master: &Host, tool: &str, arguments: &[OsString], has_terminal: bool) -> Command {
     let asking = if has_terminal { "-S" } else { "-n" };
     let mut words = [tool, MARK, asking].map(str::as_bytes).to_vec();
     words.extend(arguments.iter().map(|word| word.as_encoded_bytes()));
     let script = ssh::without_comments(include_str!("start.sh"));
+    login_command(master, &ssh::multiline_script(&script, &words), has_terminal)
+}
 
+fn login_command(master: &Host, words: &[OsString], has_terminal: bool) -> Command {
     let settings = Ssh {
         batch: !has_terminal,
         waits_for_prompts: has_terminal,
@@ -159,7 +172,7 @@ fn ssh_command(master: &Host, tool: &str, arguments: &[OsString], has_terminal: 
         options: vec!["UpdateHostKeys=no".into()],
         ..Ssh::default()
     };
-    let launch = settings.launch(master, &ssh::multiline_script(&script, &words));
+    let launch = settings.launch(master, words);
     let mut command = Command::new(&settings.program);
     command.args(launch.argv.iter().skip(1));
     command

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use dsau_base::diag::Fail;
 use dsau_base::hosts::Host;
-pub use login::{Input, Login};
+pub use login::{Input, Login, has_process};
 pub use logins::recorded_logins;
 
 /// The default for `--master`.

@@ -15,5 +15,6 @@ mod apply;
 pub(super) mod check;
 pub mod deploy;
 pub mod discovery;
+mod drift;
 pub(super) mod proposal;
 mod quorum_server;

@@ -107,6 +107,28 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
     Ok(lost_redundancy(state, node, has_server_vote))
 }
 
+/// Fails if the other nodes take the end of a node for a failure, although its Pacemaker was told to stop. `engine` is that of another
+/// node, and `before` the state before the halt.
+pub fn confirm_left(engine: &Engine<'_>, node: &str, before: &EngineState) -> Result<(), ControlError> {
+    let fencings = |state: &EngineState| state.fencing.iter().filter(|fencing| fencing.node == node).count();
+    let is_fenced =
+        |state: &EngineState| state.node(node).is_some_and(|node| node.unclean) || fencings(state) > fencings(before);
+    let is_decided = |state: &Option<EngineState>| {
+        state
+            .as_ref()
+            .is_none_or(|state| is_fenced(state) || state.node(node).is_none_or(|node| !node.online))
+    };
+    match wait::poll(
+        MEMBERSHIP,
+        Duration::from_millis(300),
+        || engine.state().ok(),
+        is_decided,
+    ) {
+        Some(state) if is_fenced(&state) => Err(ControlError::FencedInHalt(node.to_string())),
+        _ => Ok(()),
+    }
+}
+
 /// What the next failure would do, where that is more than moving packages.
 #[derive(Debug, thiserror::Error)]
 pub enum LostRedundancy {

@@ -393,6 +393,9 @@ pub fn run_node(
     if state.attribute(&member.name, attributes::LEFT).is_some() {
         engine.set_left(&member.name, false)?;
     }
+    if survey.node(&member.name).is_some_and(|info| !info.pacemaker) {
+        engine.lift_bans(&member.name)?;
+    }
     detach::reattach(&engine, &member.name)?;
     detach::await_probes(member)?;
 
@@ -422,6 +425,7 @@ pub fn preview_start(simulation: &Simulation, nodes: &[&str]) -> Result<(), Cont
             engine.set_standby(name, false)?;
         } else if joins {
             engine.set_left(name, false)?;
+            engine.lift_bans(name)?;
             events.push((name, NodeEvent::Up));
         } else if !node.online && state.dc.is_none() {
             events.push((name, NodeEvent::Down));

@@ -51,6 +51,7 @@ pub const UNDO: &str = concat!(
     include_str!("undo.sh")
 );
 pub const TRUST: &str = include_str!("trust.sh");
+pub const TRUST_ONLY: &str = concat!(include_str!("trust.sh"), include_str!("distrust_others.sh"));
 pub const DISTRUST: &str = include_str!("distrust.sh");
 pub const RECEIVE: &str = concat!(include_str!("unpack.sh"), include_str!("receive.sh"));
 pub const WRITE_FILE: &str = include_str!("write_file.sh");

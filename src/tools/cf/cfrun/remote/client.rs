@@ -12,7 +12,7 @@ use signal_hook::low_level::emulate_default_handler;
 
 use super::message::{Message, Streams, VERSION};
 use crate::tools::cf::cfrun::interrupt;
-use crate::tools::fan::master::{Input, Login};
+use crate::tools::fan::master::{Input, Login, has_process};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::hosts::Host;
 use dsau_base::text::error_text;
@@ -79,13 +79,14 @@ impl RemoteCall<'_> {
         send_heartbeats(input.clone());
 
         let mut hints = Vec::new();
+        let mut job = None;
         let mut out = Out::stdout();
         let mut write_error = None;
         while let Ok(message) = Message::read(&mut login.output) {
             match message {
                 Message::Started { host, pid, transcript } => {
                     hints.extend(transcript.map(|path| format!("its output is in {path} on {host}")));
-                    hints.push(format!("to stop it, run 'sudo kill {pid}' on {host}"));
+                    job = Some((host, pid));
                 }
                 Message::Stdout(output) => {
                     let written = out.write_all(&output).and_then(|()| out.flush());
@@ -106,9 +107,18 @@ impl RemoteCall<'_> {
         if !self.has_effect {
             return Err(lost);
         }
-        let history =
-            format!("a push that has begun goes on there; 'cfrun --master {master} --history' shows how it ends");
-        Err(hints.into_iter().fold(lost.hint(history), Fail::hint))
+        let history = format!("'cfrun --master {master} --history' shows how it ends");
+        match job {
+            Some((host, pid)) if has_process(master, &host, pid) => {
+                hints.insert(0, format!("a push that has begun goes on there; {history}"));
+                hints.push(format!("to stop it, run 'sudo kill {pid}' on {host}"));
+            }
+            _ => hints.insert(
+                0,
+                format!("a push that has begun goes on there, unless that machine has failed; {history}"),
+            ),
+        }
+        Err(hints.into_iter().fold(lost, Fail::hint))
     }
 
     /// Replies to a request of the job.

@@ -1,0 +1,267 @@
+//! Keeps root's ssh logins between the nodes working. csshsetup(1) cannot reach a node that is off while another is added, replaced or
+//! removed, so those two do not know each other.
+//!
+//! Once after each boot, a node tries both directions with every running node. If one fails, it asks a third node, to which it can log
+//! in, for the keys. That node answers only as a member of the quorate cluster, and only with keys that have just worked for itself. So a
+//! node that is out of date can mislead nobody. After the logins have worked, a changed host key is never accepted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Stdio;
+use std::time::Duration;
+use std::{fs, io};
+
+use nix::unistd::{Uid, User};
+use serde::{Deserialize, Serialize};
+
+use super::protocol::{Reply, Request};
+use super::readiness::now;
+use super::{Member, MemberError, lock_file, root_ssh};
+use crate::configuration::Configuration;
+use crate::engine::{Engine, EngineState, LocalRunner};
+use crate::local_node::this_node;
+use crate::model::{ClusterConfig, Node};
+use crate::package::keeper;
+use dsau_base::hosts::Host;
+use dsau_base::sys::{Paths, lock, replace, session};
+use dsau_fanout::fan::Options;
+use dsau_fanout::fan::trust::Trust;
+use dsau_fanout::fan::trust::peers::PeerKeys;
+use dsau_fanout::ssh::Cause;
+
+/// The action of cmserviced(8) that runs [`catch_up`].
+pub const ACTION: &str = "logins";
+/// The file that holds [`Progress`].
+const PROGRESS: &str = "/run/dsau/logins";
+const LOCK: &str = "logins.lock";
+/// The nodes of which root may have keys, one on each line. A name that the cluster file lacks is that of a removed node.
+const KNOWN_NODES: &str = "/var/adm/cmcluster/known-nodes";
+/// The seconds after the first failure, which double with each further one, and their limit.
+const FIRST_RETRY: u64 = 5;
+const LAST_RETRY: u64 = 900;
+
+/// How far this boot has got with each of the other nodes.
+#[derive(Default, Serialize, Deserialize)]
+struct Progress(BTreeMap<String, Standing>);
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+enum Standing {
+    Works,
+    /// The times are seconds on the monotonic clock.
+    Failed {
+        at: u64,
+        pause: u64,
+    },
+}
+
+impl Progress {
+    fn read(paths: &Paths) -> Progress {
+        serde_json::from_slice(&fs::read(paths.at(PROGRESS)).unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn is_due(&self, node: &str, now: u64) -> bool {
+        match self.0.get(node) {
+            None => true,
+            Some(Standing::Works) => false,
+            Some(Standing::Failed { at, pause }) => now >= at + pause,
+        }
+    }
+
+    fn note(&mut self, node: &str, works: bool, now: u64) {
+        let standing = match self.0.get(node) {
+            _ if works => Standing::Works,
+            Some(Standing::Failed { pause, .. }) => Standing::Failed {
+                at: now,
+                pause: LAST_RETRY.min(pause * 2),
+            },
+            _ => Standing::Failed {
+                at: now,
+                pause: FIRST_RETRY,
+            },
+        };
+        self.0.insert(node.into(), standing);
+    }
+}
+
+fn is_running(state: &EngineState, node: &str) -> bool {
+    state.quorate && state.node(node).is_some_and(|node| node.online && !node.unclean)
+}
+
+fn running_others<'a>(cluster: &'a ClusterConfig, state: &EngineState, here: &str) -> Vec<&'a Node> {
+    let is_other = |node: &&Node| *node.name != *here && is_running(state, &node.name);
+    cluster.nodes.iter().filter(is_other).collect()
+}
+
+fn root_trust(paths: &Paths) -> Trust<'static> {
+    let root = User::from_uid(Uid::from_raw(0)).ok().flatten();
+    Trust {
+        ssh: root_ssh(),
+        options: Options::default(),
+        home: paths.at(&root.map_or("/root".into(), |root| root.dir.to_string_lossy().into_owned())),
+        group: "members".into(),
+        key_type: None,
+        stop: None,
+        progress: None,
+    }
+}
+
+fn host(node: &str) -> Result<Host, String> {
+    Host::named(node).map_err(|error| error.to_string())
+}
+
+/// Starts [`catch_up`] in a process of its own if a node is due, because Pacemaker waits for the caller.
+pub(crate) fn start_if_due(paths: &Paths, cluster: &ClusterConfig, state: &EngineState, here: &str) {
+    let progress = Progress::read(paths);
+    let others = running_others(cluster, state, here);
+    if others.iter().any(|node| progress.is_due(&node.name, now())) {
+        let mut command = keeper::program(ACTION);
+        session::new_session(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
+        // The next round tries again.
+        let _ = command.spawn();
+    }
+}
+
+/// Tries the logins with the nodes that are due, and repairs them. Returns a line for the log about each change and each failure.
+pub fn catch_up(paths: &Paths) -> io::Result<Vec<String>> {
+    let lock = lock_file::open(paths, LOCK).map_err(io::Error::other)?;
+    if !lock::exclusive_within(&lock, Duration::ZERO)? {
+        return Ok(Vec::new());
+    }
+    let Some(Configuration { cluster, .. }) = Configuration::load(paths) else {
+        return Ok(Vec::new());
+    };
+    let here = this_node();
+    let state = Engine::new(&LocalRunner).state().map_err(io::Error::other)?;
+
+    let mut members = Vec::new();
+    let mut failures = BTreeMap::new();
+    let others = running_others(&cluster, &state, &here);
+    for node in &others {
+        let member = Member::remote(&node.name, node.ips(), &root_ssh());
+        match member.and_then(|member| member.ask(&Request::Probe).map(|_| member)) {
+            Ok(member) => members.push(member),
+            Err(error) => drop(failures.insert(node.name.to_string(), error)),
+        }
+    }
+
+    let mut lines = Vec::new();
+    let mut progress = Progress::read(paths);
+    let way_back = Request::CheckReach {
+        hosts: vec![here.clone()],
+        addresses: [(here.clone(), cluster.node(&here).map(Node::ips).unwrap_or_default())].into(),
+    };
+    for node in others.iter().map(|node| node.name.as_str()) {
+        if !progress.is_due(node, now()) {
+            continue;
+        }
+        let member = members.iter().find(|member| member.name == node);
+        let failure = failures.remove(node).or_else(|| member?.ask(&way_back).err());
+        if let Some(failure) = &failure {
+            lines.push(match learn(paths, &members, node, failure) {
+                Ok(source) => format!("took the ssh keys of node {node} from node {source}, because: {failure}"),
+                Err(why) => format!("{failure}; {why}"),
+            });
+        }
+        progress.note(node, failure.is_none(), now());
+    }
+    replace(&paths.at(PROGRESS), &serde_json::to_vec(&progress)?, 0o600)?;
+
+    lines.extend(forget_removed(paths, &cluster, &members)?);
+    Ok(lines)
+}
+
+/// Installs the keys of `node` that one of the `members` vouches for, and returns the name of that member.
+fn learn(paths: &Paths, members: &[Member], node: &str, failure: &MemberError) -> Result<String, String> {
+    let is_reinstalled = match failure {
+        MemberError::Unreachable { trouble, .. } if trouble.cause == Cause::HostKeyChanged => true,
+        MemberError::Unreachable { trouble, .. } if matches!(trouble.cause, Cause::HostKeyUnknown | Cause::Auth) => {
+            false
+        }
+        // The login from there has failed.
+        MemberError::Refused { .. } => false,
+        _ => return Err("keys would not help".into()),
+    };
+
+    let request = Request::Vouch {
+        asker: this_node(),
+        node: node.into(),
+    };
+    for member in members.iter().filter(|member| member.name != node) {
+        if let Ok(Reply::Keys(keys)) = member.ask(&request) {
+            root_trust(paths)
+                .admit(&host(node)?, &keys, is_reinstalled, &host(&member.name)?)
+                .map_err(|error| format!("cannot install its keys: {error}"))?;
+            return Ok(member.name.clone());
+        }
+    }
+    Err("no other node has its keys; run 'csshsetup -r' with all nodes".into())
+}
+
+/// Removes the keys of each former node that one of the `members` no longer has.
+fn forget_removed(paths: &Paths, cluster: &ClusterConfig, members: &[Member]) -> io::Result<Vec<String>> {
+    let file = paths.at(KNOWN_NODES);
+    let before = fs::read_to_string(&file).unwrap_or_default();
+    let mut known: BTreeSet<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+    let mut lines = Vec::new();
+    for node in before
+        .lines()
+        .filter(|node| cluster.node(node).is_none() && remembers(paths, node))
+    {
+        let request = Request::Remembers { node: node.into() };
+        let has_forgotten = |member: &&Member| member.ask(&request) == Ok(Reply::Remembers { remembers: false });
+        if let Some(member) = members.iter().find(has_forgotten) {
+            root_trust(paths).dismiss(node)?;
+            lines.push(format!(
+                "removed the ssh keys of the former node {node}, as node {} has",
+                member.name
+            ));
+        } else {
+            known.insert(node);
+        }
+    }
+
+    let after: String = known.iter().map(|node| format!("{node}\n")).collect();
+    if after != before {
+        file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        replace(&file, after.as_bytes(), 0o644)?;
+    }
+    Ok(lines)
+}
+
+/// Answers [`Request::Vouch`].
+pub(super) fn vouch(paths: &Paths, asker: &str, node: &str) -> Result<PeerKeys, String> {
+    let configuration = Configuration::load(paths).ok_or("it is not configured in a cluster")?;
+    let state = Engine::new(&LocalRunner).state().map_err(|error| error.to_string())?;
+    for name in [&this_node(), asker, node] {
+        if configuration.cluster.node(name).is_none() || !is_running(&state, name) {
+            return Err(format!("{name} is not a running node of a quorate cluster"));
+        }
+    }
+    root_trust(paths)
+        .vouch_for(&host(node)?)
+        .map_err(|error| error.to_string())
+}
+
+/// Answers [`Request::Remembers`].
+pub(super) fn remembers(paths: &Paths, node: &str) -> bool {
+    !root_trust(paths).entries_of(node).is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_is_tried_less_and_less_often_until_it_works() {
+        let mut progress = Progress::default();
+        let mut tries = Vec::new();
+        for now in 0..40 {
+            if progress.is_due("n2", now) {
+                tries.push(now);
+                progress.note("n2", false, now);
+            }
+        }
+        assert_eq!(tries, [0, 5, 15, 35]);
+        progress.note("n2", true, 75);
+        assert!(!progress.is_due("n2", u64::MAX));
+    }
+}
