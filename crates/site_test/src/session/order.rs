@@ -44,10 +44,12 @@ impl<'a> Test<'a> {
 
         let selection = select(self.tree, &options.hosts, earlier.as_ref())?;
         if selection.hosts.is_empty() {
-            observer.note(&format!(
-                "nothing differs for any host since {}",
-                options.since.as_deref().unwrap_or_default()
-            ));
+            let since = options.since.as_deref().unwrap_or_default();
+            observer.note(&if selection.has_changes() {
+                format!("no host was tried: since {since}, only the master gets something else")
+            } else {
+                format!("nothing differs for any host since {since}")
+            });
             self.report.untested.extend(selection.untested(self.tree, &|_| false));
             return Ok(self.report);
         }
@@ -122,7 +124,20 @@ impl<'a> Test<'a> {
                 .push(format!("the upgrade: {revision} has no site"));
             return Ok(None);
         }
-        SiteTree::read(&dir).map(Some)
+        self.of_earlier_commit(SiteTree::read(&dir))
+    }
+
+    /// The present commit may be the repair of an error in the earlier one, so such an error only leaves the upgrade untested.
+    fn of_earlier_commit<T>(&mut self, result: Result<T, TestError>) -> Result<Option<T>, TestError> {
+        match result {
+            Err(TestError::Site { message, .. }) => {
+                self.report
+                    .untested
+                    .push(format!("the upgrade: in the earlier commit, {message}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     fn progress(&self, activity: &str) {
@@ -335,7 +350,10 @@ impl<'a> Test<'a> {
             hosts.retain(|host| !skips_master || *host != tree.master);
             hosts
         };
-        let earlier_plan = self.plan(earlier, &among(earlier, &[fresh_plan]), selection)?;
+        let earlier_plan = self.plan(earlier, &among(earlier, &[fresh_plan]), selection);
+        let Some(earlier_plan) = self.of_earlier_commit(earlier_plan)? else {
+            return Ok(());
+        };
         let plan = self.plan(self.tree, &among(self.tree, &[fresh_plan, &earlier_plan]), selection)?;
         if earlier_plan.hosts.is_empty() {
             self.report
@@ -344,14 +362,9 @@ impl<'a> Test<'a> {
             return Ok(());
         }
 
-        let earlier_bundle = match self.bundle("earlier.tar", earlier, &earlier_plan) {
-            Err(TestError::Site { message, .. }) => {
-                self.report
-                    .untested
-                    .push(format!("the upgrade: in the earlier commit, {message}"));
-                return Ok(());
-            }
-            bundle => bundle?,
+        let earlier_bundle = self.bundle("earlier.tar", earlier, &earlier_plan);
+        let Some(earlier_bundle) = self.of_earlier_commit(earlier_bundle)? else {
+            return Ok(());
         };
         let bundle = self.bundle("present.tar", self.tree, &plan)?;
         let lab = self.session.open_lab(

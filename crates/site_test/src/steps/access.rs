@@ -30,6 +30,15 @@ impl Steps<'_> {
         Ok(findings)
     }
 
+    /// A lost login is reported once for each state of the site. The next state has to restore it.
+    pub(super) fn expect_logins(&self, hosts: &[&HostPlan]) {
+        for machine in hosts.iter().map(|host| self.machine(host)) {
+            if matches!(self.lab.login(machine), Login::Lost) {
+                self.lab.set_login(machine, Login::Usual);
+            }
+        }
+    }
+
     fn lost_route(&self, hosts: &[&HostPlan]) -> Result<Findings, TestError> {
         // A link takes a moment to return after a reboot.
         let is_final = |result: &Result<Findings, TestError>| {

@@ -19,6 +19,7 @@ mod units;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::time::Duration;
 
 use crate::containers::{Input, Lab, Machine, failure_of, in_parallel};
 use crate::error::TestError;
@@ -28,6 +29,9 @@ pub(crate) use hints::explain;
 use push::{Call, PUSH_TIMEOUT};
 pub(crate) use record::Record;
 pub(crate) use units::Units;
+
+/// How long services get to crash after a reboot that no scripts follow.
+const CRASH_TIME: Duration = Duration::from_secs(5);
 
 /// The failures of each host that has taken a step.
 pub(crate) type Findings = BTreeMap<String, Vec<Failure>>;
@@ -210,13 +214,32 @@ impl Steps<'_> {
         }
     }
 
-    /// Gives hosts a past: they are prepared, set up and used.
+    /// Gives hosts a past: they are prepared, set up, used and rebooted.
     pub fn set_up_and_use(&self, hosts: &[&HostPlan]) -> Result<Findings, TestError> {
         let mut findings = self.prepare(hosts)?;
         merge(&mut findings, self.fresh(hosts)?);
         let set_up = passing(hosts, &findings);
         merge(&mut findings, self.lost_access(&set_up)?);
+        // The reboot ends the units that the scripts have started, so those are not expected back.
+        let units = self.units(&set_up)?;
         merge(&mut findings, self.use_services(&set_up)?);
+        merge(&mut findings, self.reboot(&set_up, &units, "a reboot")?);
+        Ok(findings)
+    }
+
+    /// The last reboot of a step, with a look for services that keep restarting after it.
+    fn final_reboot(
+        &self,
+        hosts: &[&HostPlan],
+        before: &BTreeMap<String, Units>,
+        event: &str,
+    ) -> Result<Findings, TestError> {
+        let mut findings = self.reboot(hosts, before, event)?;
+        let loops = self.on_each(&passing(hosts, &findings), |host, machine| {
+            std::thread::sleep(CRASH_TIME);
+            self.crash_loops(host, machine, &self.read_units(machine)?)
+        })?;
+        merge(&mut findings, loops);
         Ok(findings)
     }
 
@@ -232,6 +255,7 @@ impl Steps<'_> {
         hosts: &[&HostPlan],
         before: &BTreeMap<String, Units>,
     ) -> Result<(Findings, bool), TestError> {
+        self.expect_logins(hosts);
         let findings = self.call(Call::Rollout, hosts)?.failures;
         if passing(hosts, &findings).len() < hosts.len() {
             return Ok((findings, false));
@@ -262,7 +286,7 @@ impl Steps<'_> {
         self.observer.progress("upgrade: reboot");
         merge(
             &mut findings,
-            self.reboot(&sound, &upgraded, "a reboot of the upgraded host")?,
+            self.final_reboot(&sound, &upgraded, "a reboot of the upgraded host")?,
         );
         Ok((findings, true))
     }
@@ -283,6 +307,7 @@ impl Steps<'_> {
         merge(&mut findings, self.lost_access(&running)?);
         self.send_tests()?;
         let restored = passing(hosts, &findings);
+        let units = self.units(&restored)?;
         merge(&mut findings, self.run_scripts(&restored, Step::Rollback)?);
 
         // A daemon that was not restarted may depend on something that the rollback has removed.
@@ -290,7 +315,7 @@ impl Steps<'_> {
         self.observer.progress("rollback: reboot");
         merge(
             &mut findings,
-            self.reboot(&used, &self.units(&used)?, "the rollback and a reboot")?,
+            self.final_reboot(&used, &units, "the rollback and a reboot")?,
         );
 
         let leftovers = self.on_each(hosts, |_, machine| self.leftovers(machine))?;

@@ -92,7 +92,10 @@ impl Steps<'_> {
             let survey = Survey::parse(&output);
 
             // Programs such as systemd-tmpfiles skip a line that they cannot use, and name it as `FILE:LINE:`.
-            let is_own = |path: &str| host.files.iter().any(|file| file.destination.as_os_str() == path);
+            // An error in sudoers may also come from an edit.
+            let is_own = |path: &str| {
+                path.starts_with("/etc/sudoers") || host.files.iter().any(|file| file.destination.as_os_str() == path)
+            };
             for line in survey.complaints.lines() {
                 if line.split_once(':').is_some_and(|(path, _)| is_own(path)) {
                     self.warn(host, line);

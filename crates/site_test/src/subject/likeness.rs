@@ -10,6 +10,9 @@ use dsau_policy::role_paths::policy_file_in_site;
 use dsau_policy::{Context, Rule};
 use dsau_site_check::HostSummary;
 
+/// A larger file is no configuration.
+const MAX_SEARCHED: usize = 256 * 1024;
+
 /// One rule, setting, file or value of a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part {
@@ -49,7 +52,7 @@ fn words_in(text: &[u8], words: &mut BTreeSet<String>) {
     }
 }
 
-/// The other hosts that the templates or rules of a host name, as members of a group or directly.
+/// The other hosts that the templates, the rules or the site's own scripts of a host name, as members of a group or directly.
 pub(super) fn hosts_named_by(tree: &SiteTree, host: &str, summary: &HostSummary) -> Vec<String> {
     let mut words = BTreeSet::new();
     for content in summary.files.iter().filter_map(|file| file.rendered.as_ref()) {
@@ -58,7 +61,31 @@ pub(super) fn hosts_named_by(tree: &SiteTree, host: &str, summary: &HostSummary)
     for rule in summary.rules.iter().filter(|rule| rule.origin.is_some()) {
         words_in(&rule_text(rule, &summary.context), &mut words);
     }
+    for dir in tree
+        .test_directories(host)
+        .iter()
+        .filter(|dir| !dir.starts_with("roles/"))
+    {
+        for script in tree.scripts(dir).unwrap_or_default() {
+            words_in(&tree.files.content(script).unwrap_or_default(), &mut words);
+        }
+    }
+    others_among(tree, host, &words)
+}
 
+/// The other hosts that the plain files of a host name. That is a weak sign, because a file such as /etc/hosts names them all.
+pub(super) fn hosts_named_in_files(tree: &SiteTree, host: &str, summary: &HostSummary) -> Vec<String> {
+    let mut words = BTreeSet::new();
+    for file in summary.files.iter().filter(|file| file.rendered.is_none()) {
+        let content = tree.files.content(&file.source).unwrap_or_default();
+        if content.len() <= MAX_SEARCHED {
+            words_in(&content, &mut words);
+        }
+    }
+    others_among(tree, host, &words)
+}
+
+fn others_among(tree: &SiteTree, host: &str, words: &BTreeSet<String>) -> Vec<String> {
     let is_named = |name: &str| words.contains(&name.to_ascii_lowercase());
     tree.listed
         .iter()

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bstr::{BStr, BString, ByteSlice};
 
 use super::files::{Object, folded_paths, path_of};
-use super::likeness::{Fingerprint, HostNames, Part, classes_outside_main_policy, hosts_named_by, parts};
+use super::likeness::{
+    Fingerprint, HostNames, Part, classes_outside_main_policy, hosts_named_by, hosts_named_in_files, parts,
+};
 use super::tree::{MASTER_FILES, PREPARE, SiteTree};
 use crate::error::TestError;
 use dsau_base::hosts::{GroupName, GroupText, Host, HostName, ListError, ListSources, expand_with, fold};
@@ -67,9 +69,15 @@ pub(crate) struct Selection {
     variants: Vec<Variant>,
     /// The changed files that no test can try.
     replaced: Vec<String>,
+    /// With `--since`: the hosts that are left out although they name a host that has changed.
+    dependents: Vec<String>,
 }
 
 impl Selection {
+    pub fn has_changes(&self) -> bool {
+        !self.variants.is_empty()
+    }
+
     /// Says which hosts and files are left out if those hosts are tried for which `is_tried` holds.
     pub fn untested(&self, tree: &SiteTree, is_tried: &dyn Fn(&str) -> bool) -> Vec<String> {
         let tried: Vec<_> = self
@@ -108,6 +116,13 @@ impl Selection {
             }
         }
 
+        let dependents: Vec<_> = self.dependents.iter().filter(|host| !is_tried(host)).cloned().collect();
+        if !dependents.is_empty() {
+            let hosts = folded(&dependents);
+            lines.push(format!(
+                "{hosts}: they name a host that has changed; name them to try them"
+            ));
+        }
         if !different_hosts.is_empty() {
             let hosts = folded(&different_hosts);
             lines.push(format!(
@@ -270,8 +285,9 @@ impl<'t> Comparison<'t> {
     }
 }
 
-/// The variants of each kind. With a `comparison`, hosts for which nothing differs are left out.
-fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Variant>> {
+/// The variants of each kind. With a `comparison`, hosts for which nothing differs are left out. Also returns those of them
+/// that name a host for which something does.
+fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> (Vec<Vec<Variant>>, Vec<String>) {
     // The check of a site has found the hosts that differ in nothing but their names, so only one of them is read.
     let numbers = |tree: &SiteTree| {
         let kinds = tree.site.kinds().iter().enumerate();
@@ -314,17 +330,30 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Var
         states.push((hosts, summary, parts, history, changed));
     }
 
+    let mut named = BTreeMap::new();
+    for (hosts, summary, ..) in states.iter().filter(|_| comparison.is_some()) {
+        let others = hosts_named_by(tree, &hosts[0], summary);
+        named.extend(hosts.iter().map(|host| (host.clone(), others.clone())));
+    }
+
     let mut kinds = BTreeMap::<_, Vec<Variant>>::new();
+    let mut dependents = Vec::new();
     for (hosts, summary, parts, mut history, mut changed) in states {
         let host = &hosts[0];
         // The scripts of a host may use the hosts that it names, so their changes concern it too.
         let has_scripts = |dir: &String| tree.scripts(dir).is_ok_and(|scripts| !scripts.is_empty());
-        if comparison.is_some() && changed.is_empty() && tree.test_directories(host).iter().any(has_scripts) {
-            let named = hosts_named_by(tree, host, &summary);
-            changed.extend(named.iter().filter_map(|other| changes.get(other)).flatten().cloned());
-        }
         if comparison.is_some() && changed.is_empty() {
-            continue;
+            let changes_of = |others: Vec<String>| {
+                let reached = with_named(others, &named);
+                BTreeSet::from_iter(reached.iter().filter_map(|other| changes.get(other)).flatten().cloned())
+            };
+            changed = changes_of(vec![host.clone()]);
+            if changed.is_empty() || !tree.test_directories(host).iter().any(has_scripts) {
+                if !changed.is_empty() || !changes_of(hosts_named_in_files(tree, host, &summary)).is_empty() {
+                    dependents.extend(hosts);
+                }
+                continue;
+            }
         }
 
         let groups = tree.site.outline().groups();
@@ -351,7 +380,19 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> Vec<Vec<Var
             }),
         }
     }
-    kinds.into_values().collect()
+    (kinds.into_values().collect(), dependents)
+}
+
+/// These hosts, those that they name, and so on.
+fn with_named(mut pending: Vec<String>, named: &BTreeMap<String, Vec<String>>) -> BTreeSet<String> {
+    let mut reached = BTreeSet::new();
+    while let Some(host) = pending.pop() {
+        if !reached.contains(&host) {
+            pending.extend(named.get(&host).into_iter().flatten().cloned());
+            reached.insert(host);
+        }
+    }
+    reached
 }
 
 /// Up to the limit, takes the variant whose untried files have changed, and then the one whose untried files concern the most hosts.
@@ -387,7 +428,7 @@ fn choose(variants: &[Variant]) -> Vec<&Variant> {
 /// something differs are taken.
 pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTree>) -> Result<Selection, TestError> {
     let comparison = earlier.map(|earlier| Comparison::new(earlier, tree));
-    let kinds = variants(tree, comparison.as_ref());
+    let (kinds, dependents) = variants(tree, comparison.as_ref());
 
     let mut is_master_extra = false;
     let hosts = if words.is_empty() {
@@ -418,6 +459,7 @@ pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTre
     Ok(Selection {
         variants: kinds.into_iter().flatten().collect(),
         replaced: comparison.map(|comparison| comparison.replaced()).unwrap_or_default(),
+        dependents,
         hosts,
         is_master_extra,
     })

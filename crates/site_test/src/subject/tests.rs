@@ -277,6 +277,32 @@ fn scripts_of_a_host_follow_the_hosts_that_it_names() {
 }
 
 #[test]
+fn host_that_depends_on_a_change_is_tried_or_listed() {
+    for (file, expected, listed) in [
+        (("README.md", ""), &["db"][..], "lb,web[1-5]: they name"),
+        (("tests/balancer/page.sh", "true"), &["db", "lb"], ""),
+        (
+            ("tests/spare/query.sh", "psql -h db"),
+            &["db", "spare"],
+            "lb,web[1-5]: they name",
+        ),
+        (
+            ("master_files/spare/etc/app.conf", "host = db"),
+            &["db"],
+            "lb,spare,web[1-5]: they name",
+        ),
+    ] {
+        let earlier = site(&[file]);
+        let present = site(&[file, ("values/db.toml", "port = 1")]);
+        let tree = read(&present);
+        let selection = select(&tree, &[], Some(&read(&earlier))).unwrap();
+        assert_eq!(selection.hosts, expected, "{file:?}");
+        let lines = untested(&tree, &selection).join("\n");
+        assert!(lines.contains(listed), "{file:?}: {lines}");
+    }
+}
+
+#[test]
 fn what_a_test_replaces_or_ignores_is_listed() {
     let dir = site(&[
         (

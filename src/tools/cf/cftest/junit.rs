@@ -111,10 +111,7 @@ pub(super) fn write(path: &Path, reports: &[TestReport], error: Option<&str>) ->
         xml += &suite("cftest", &[remark(error, "error")]);
     } else if reports.iter().all(|report| report.hosts.is_empty()) {
         // Jenkins fails a build whose report has no test case.
-        xml += &suite(
-            "cftest",
-            &[remark("no host was tried, because nothing differs", "skipped")],
-        );
+        xml += &suite("cftest", &[remark("no host was tried", "skipped")]);
     }
     std::fs::write(path, xml + "</testsuites>\n")
 }
