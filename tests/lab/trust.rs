@@ -161,6 +161,11 @@ fn old_known_hosts_pins_are_kept() {
 fn member_with_a_new_host_key_keeps_its_own_login() {
     let Some(lab) = lab(2) else { return };
     let setup = format!("{ASK} csshsetup --yes-host-keys -r master client1");
+    // Plain ssh has stored the old key too.
+    lab.ok(
+        "master",
+        "mkdir -p /root/.ssh && ssh-keyscan -H client1 >>/root/.ssh/known_hosts",
+    );
     lab.ok("master", &setup);
     lab.ok(
         "client1",

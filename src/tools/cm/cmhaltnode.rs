@@ -8,7 +8,9 @@ use super::Site;
 use super::preview::{Prediction, Preview, errors, protect_caller};
 use crate::tools::{InstallDir, Tool};
 use dsau_base::diag::{Exit, Fail, stderr_line};
-use dsau_cluster::control::{ControlError, Running, Survey, confirm_left, detach_node, empty_node, halt_node};
+use dsau_cluster::control::{
+    ControlError, Running, Survey, blame_daemons, confirm_left, detach_node, empty_node, halt_node,
+};
 use dsau_cluster::engine::{Engine, EngineError, EngineState};
 use dsau_cluster::node::Member;
 use dsau_cluster::node::protocol::Request;
@@ -59,7 +61,14 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
 
     // Try the halt on a copy of the cluster, by moving the packages off each node.
     let predict = || {
-        let (member, state) = nodes.running().ok_or(EngineError::NotRunning)?;
+        let Some((member, state)) = nodes.running() else {
+            let error = ControlError::from(EngineError::NotRunning);
+            return Err(nodes
+                .members
+                .iter()
+                .fold(error, |error, member| blame_daemons(member, error))
+                .into());
+        };
         Prediction::of(&site, member, |_, copy| {
             let halt = |node: &&str| -> Result<(), ControlError> {
                 if !state.node(node).is_some_and(|node| node.online) {
@@ -133,19 +142,16 @@ fn halt(
     } else {
         halt_node(member, options.force, &say)
     };
-    // A lost connection is what a power cut looks like from here.
-    let may_be_fenced = matches!(
-        halted,
-        Ok(_) | Err(ControlError::Member(_) | ControlError::Engine(EngineError::Member(_)))
-    );
+    // A node that dies meanwhile shows as a lost connection, or as an error of a tool.
+    let may_be_fenced = matches!(halted, Ok(_) | Err(ControlError::Member(_) | ControlError::Engine(_)));
     if let Some(before) = before.filter(|_| may_be_fenced) {
         let mut others = site.node_names();
         others.retain(|name| *name != member.name && before.node(name).is_some_and(|node| node.online));
         if let Ok((witness, _)) = site.connect(&others).0.into_running() {
-            confirm_left(&Engine::new(&witness), &member.name, before)?;
+            confirm_left(&Engine::new(&witness), &site.cluster, &member.name, before)?;
         }
     }
-    let warning = halted?;
+    let warning = halted.map_err(|error| blame_daemons(member, error))?;
 
     // Record this halt as a success now, because a failure on a later node does not undo it.
     let succeeded = true;

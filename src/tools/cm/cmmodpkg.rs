@@ -220,7 +220,10 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             None => modify(&site, &running, package, &options)?,
         };
         if options.verbose {
-            let nodes: String = options.nodes.iter().map(|node| format!(" on {node}")).collect();
+            let nodes = match options.nodes.as_slice() {
+                [] => String::new(),
+                nodes => format!(" on {}", nodes.join(", ")),
+            };
             stderr_line(&format!("{}: package {}: {change}{nodes}", TOOL.name, package.name));
         }
     }

@@ -133,6 +133,8 @@ pub enum ControlError {
     HaltPending { package: String, node: String },
     #[error("node {0} did not halt cleanly, so the cluster fences it")]
     FencedInHalt(String),
+    #[error("cannot halt node {node}: {why}")]
+    DamagedNode { node: String, why: String },
     /// A node lacks an interface or an address of the cluster file.
     #[error("the network differs from the applied configuration: {0}")]
     NetworkChanged(String),
@@ -263,6 +265,9 @@ impl ControlError {
             ControlError::Handover { from, to, .. } => Some(format!("apply the file of {from} first, then that of {to}")),
             ControlError::FencedInHalt(node) => Some(format!(
                 "it may join again when it has booted; see 'cmviewcl --history', and /var/log/pacemaker/pacemaker.log on {node}"
+            )),
+            ControlError::DamagedNode { node, .. } => Some(format!(
+                "try again when 'cmviewcl' no longer warns of that, or run 'cmcheckconf --reset {node}' on another node"
             )),
             ControlError::HaltPending { .. } => Some("see 'cmviewcl' for what the cluster is waiting for".to_string()),
             ControlError::Detached { node, .. } => Some(format!(

@@ -44,7 +44,7 @@ pub use membership::absent::{Absent, can_be_fenced};
 pub use membership::detach::{detach_cluster, detach_node};
 pub(crate) use membership::formation::ensure_accounted;
 pub use membership::halt::{
-    LostRedundancy, confirm_halted, confirm_left, empty_node, halt_cluster, halt_node, halt_packages,
+    LostRedundancy, blame_daemons, confirm_halted, confirm_left, empty_node, halt_cluster, halt_node, halt_packages,
 };
 pub use membership::start::{preview_start, run_cluster, run_node, waiting};
 pub use packages::Packages;

@@ -8,7 +8,7 @@ use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
 use crate::history::Recorder;
 use crate::local_node::this_node;
-use crate::node::{HaltedNodes, fetch_history, follow_quorum_server, logins, readiness};
+use crate::node::{HaltedNodes, fetch_history, follow_quorum_server, logins, once_per_membership, readiness};
 use crate::package::{guard_units, resources};
 use crate::plan::attributes;
 use crate::readiness::Readiness;
@@ -90,6 +90,8 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         detach::note_join(engine, &here)?;
         restore_attributes(paths, engine, state, &here)?;
     }
+    // cmrunnode(8) has usually done this. No newer ban is lost, since none is permanent before this node has set `FEATURES`.
+    once_per_membership(paths, || engine.lift_bans(&here))?;
     let level = attributes::FEATURE_LEVEL.to_string();
     if state.attribute(&here, attributes::FEATURES) != Some(&level) {
         engine.node_attribute(attributes::FEATURES, &here, Some(&level))?;
@@ -120,11 +122,12 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
 fn restore_attributes(paths: &Paths, engine: &Engine<'_>, state: &EngineState, here: &str) -> Result<(), EngineError> {
     resources::publish_all(paths);
     for package in state.packages_on(Some(here)) {
-        // On a node with a ban, an instance of a multi-node package is halted by the lack of this attribute.
+        // An instance of a multi-node package is halted by a ban and the removal of this attribute.
+        let is_released = state.resource(&package).is_none() && state.is_banned(&package, here);
         let is_up = state
             .instances(&package)
             .any(|one| one.role == "Started" && one.pending.is_none() && one.nodes == [here]);
-        if is_up && !state.is_banned(&package, here) && state.attribute(here, &attributes::owner(&package)).is_none() {
+        if is_up && !is_released && state.attribute(here, &attributes::owner(&package)).is_none() {
             engine.node_attribute(&attributes::owner(&package), here, Some("1"))?;
         }
     }

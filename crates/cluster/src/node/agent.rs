@@ -167,9 +167,9 @@ impl NodeAgent {
                 Ok(keys) => return Reply::Keys(keys),
                 Err(why) => Err(why),
             },
-            Request::Remembers { node } => {
-                let remembers = logins::remembers(&self.paths, node);
-                return Reply::Remembers { remembers };
+            Request::HasDropped { node } => {
+                let has_dropped = logins::has_dropped(&self.paths, node);
+                return Reply::HasDropped { has_dropped };
             }
             Request::AnswerStandby { question } => return self.pass_on("answer-standby", question),
             Request::Inventory { question } => return self.pass_on("inventory", question),

@@ -46,6 +46,11 @@ pub(super) fn problems(node: &str) -> Vec<String> {
     });
     let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |time| Duration::from(time).as_secs());
 
+    // The node is halted.
+    if processes.is_empty() {
+        return Vec::new();
+    }
+
     // Where a process is missing, or no connection can be made, the questions would only repeat that.
     let mut problems = Vec::from_iter(lack_of_shared_memory());
     problems.extend(absent(&processes));
@@ -60,7 +65,12 @@ fn lack_of_shared_memory() -> Option<String> {
     let stat = statvfs(SHARED_MEMORY).ok()?;
     // A tmpfs without a limit has no blocks at all.
     let is_full = stat.blocks() > 0 && stat.blocks_available() * stat.fragment_size() < MIN_SHARED_MEMORY;
-    is_full.then(|| format!("{SHARED_MEMORY} is almost full, and Pacemaker needs it for each connection"))
+    is_full.then(|| {
+        format!(
+            "{SHARED_MEMORY} is almost full; free at least {} MiB there",
+            MIN_SHARED_MEMORY >> 20
+        )
+    })
 }
 
 /// The process of a daemon. Younger ones of its name are children that it has forked.

@@ -1,9 +1,10 @@
 //! Starting and stopping Corosync and Pacemaker on this node: by systemd where it runs, else as their start scripts do it.
 
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
 use bstr::ByteSlice;
 
@@ -24,6 +25,9 @@ const APPEAR: Duration = Duration::from_secs(60);
 /// A daemon counts as terminated once its process has been missing for this long. After a shorter absence, it may be started again, by
 /// itself or by systemd.
 const GONE: Duration = Duration::from_secs(10);
+
+/// Exists from [`once_per_membership`] until the next start of Pacemaker, or the next boot.
+const JOINED: &str = "/run/dsau/joined";
 
 /// A program that a cluster needs, and the Debian package that has it.
 const NEEDED: &[(&str, &str)] = &[
@@ -191,8 +195,19 @@ fn bring_up_corosync(paths: &Paths, deadline: Instant) -> Result<(), String> {
     Ok(())
 }
 
+/// Does the work unless it has succeeded since this node has joined. The restart of a daemon after its crash is no join.
+pub(crate) fn once_per_membership<E>(paths: &Paths, work: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    let mark = paths.at(JOINED);
+    // The mark is made first: on a full /run, the work must not be repeated every time.
+    if File::create_new(&mark).is_err() {
+        return Ok(());
+    }
+    work().inspect_err(|_| drop(fs::remove_file(&mark)))
+}
+
 /// Starts Pacemaker with this CIB, and tells it which nodes this one remembers as halted.
 fn bring_up_pacemaker(paths: &Paths, cib: &str, deadline: Instant) -> Result<(), String> {
+    let _ = fs::remove_file(paths.at(JOINED));
     install_initial_cib(Path::new("/var/lib/pacemaker/cib"), cib)
         .map_err(|error| format!("cannot write the initial CIB: {error}"))?;
     if systemd() {

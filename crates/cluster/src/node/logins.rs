@@ -33,7 +33,7 @@ pub const ACTION: &str = "logins";
 /// The file that holds [`Progress`].
 const PROGRESS: &str = "/run/dsau/logins";
 const LOCK: &str = "logins.lock";
-/// The nodes of which root may have keys, one on each line. A name that the cluster file lacks is that of a removed node.
+/// The nodes of which root has ever had keys from csshsetup(1), one on each line.
 const KNOWN_NODES: &str = "/var/adm/cmcluster/known-nodes";
 /// The seconds after the first failure, which double with each further one, and their limit.
 const FIRST_RETRY: u64 = 5;
@@ -56,6 +56,10 @@ enum Standing {
 impl Progress {
     fn read(paths: &Paths) -> Progress {
         serde_json::from_slice(&fs::read(paths.at(PROGRESS)).unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn write(&self, paths: &Paths) -> io::Result<()> {
+        replace(&paths.at(PROGRESS), &serde_json::to_vec(self)?, 0o600)
     }
 
     fn is_due(&self, node: &str, now: u64) -> bool {
@@ -129,6 +133,11 @@ pub fn catch_up(paths: &Paths) -> io::Result<Vec<String>> {
     let Some(Configuration { cluster, .. }) = Configuration::load(paths) else {
         return Ok(Vec::new());
     };
+    // On a full /run, every round would log in to all nodes. The readiness check reports that fault.
+    let mut progress = Progress::read(paths);
+    if progress.write(paths).is_err() {
+        return Ok(Vec::new());
+    }
     let here = this_node();
     let state = Engine::new(&LocalRunner).state().map_err(io::Error::other)?;
 
@@ -144,7 +153,6 @@ pub fn catch_up(paths: &Paths) -> io::Result<Vec<String>> {
     }
 
     let mut lines = Vec::new();
-    let mut progress = Progress::read(paths);
     let way_back = Request::CheckReach {
         hosts: vec![here.clone()],
         addresses: [(here.clone(), cluster.node(&here).map(Node::ips).unwrap_or_default())].into(),
@@ -163,7 +171,7 @@ pub fn catch_up(paths: &Paths) -> io::Result<Vec<String>> {
         }
         progress.note(node, failure.is_none(), now());
     }
-    replace(&paths.at(PROGRESS), &serde_json::to_vec(&progress)?, 0o600)?;
+    progress.write(paths)?;
 
     lines.extend(forget_removed(paths, &cluster, &members)?);
     Ok(lines)
@@ -187,42 +195,53 @@ fn learn(paths: &Paths, members: &[Member], node: &str, failure: &MemberError) -
     };
     for member in members.iter().filter(|member| member.name != node) {
         if let Ok(Reply::Keys(keys)) = member.ask(&request) {
-            root_trust(paths)
+            let has_changed = root_trust(paths)
                 .admit(&host(node)?, &keys, is_reinstalled, &host(&member.name)?)
                 .map_err(|error| format!("cannot install its keys: {error}"))?;
-            return Ok(member.name.clone());
+            return has_changed
+                .then(|| member.name.clone())
+                .ok_or_else(|| "this node has its keys already".into());
         }
     }
     Err("no other node has its keys; run 'csshsetup -r' with all nodes".into())
 }
 
-/// Removes the keys of each former node that one of the `members` no longer has.
+fn known_nodes(paths: &Paths) -> BTreeSet<String> {
+    let text = fs::read_to_string(paths.at(KNOWN_NODES)).unwrap_or_default();
+    text.lines().map(String::from).collect()
+}
+
+fn has_keys(paths: &Paths, node: &str) -> bool {
+    !root_trust(paths).entries_of(node).is_empty()
+}
+
+/// Removes the keys of each former node that one of the `members` has dropped, and notes the present nodes.
 fn forget_removed(paths: &Paths, cluster: &ClusterConfig, members: &[Member]) -> io::Result<Vec<String>> {
-    let file = paths.at(KNOWN_NODES);
-    let before = fs::read_to_string(&file).unwrap_or_default();
-    let mut known: BTreeSet<&str> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
+    let mut known = known_nodes(paths);
     let mut lines = Vec::new();
-    for node in before
-        .lines()
-        .filter(|node| cluster.node(node).is_none() && remembers(paths, node))
+    for node in known
+        .iter()
+        .filter(|node| cluster.node(node).is_none() && has_keys(paths, node))
     {
-        let request = Request::Remembers { node: node.into() };
-        let has_forgotten = |member: &&Member| member.ask(&request) == Ok(Reply::Remembers { remembers: false });
-        if let Some(member) = members.iter().find(has_forgotten) {
-            root_trust(paths).dismiss(node)?;
+        let request = Request::HasDropped { node: node.clone() };
+        let has_dropped = |member: &&Member| member.ask(&request) == Ok(Reply::HasDropped { has_dropped: true });
+        if let Some(member) = members.iter().find(has_dropped) {
+            root_trust(paths).dismiss(node, &member.name)?;
             lines.push(format!(
                 "removed the ssh keys of the former node {node}, as node {} has",
                 member.name
             ));
-        } else {
-            known.insert(node);
         }
     }
 
-    let after: String = known.iter().map(|node| format!("{node}\n")).collect();
-    if after != before {
+    let count = known.len();
+    let present = cluster.nodes.iter().map(|node| node.name.to_string());
+    known.extend(present.filter(|node| has_keys(paths, node)));
+    if known.len() > count {
+        let file = paths.at(KNOWN_NODES);
         file.parent().map_or(Ok(()), fs::create_dir_all)?;
-        replace(&file, after.as_bytes(), 0o644)?;
+        let text: String = known.iter().map(|node| format!("{node}\n")).collect();
+        replace(&file, text.as_bytes(), 0o644)?;
     }
     Ok(lines)
 }
@@ -241,9 +260,9 @@ pub(super) fn vouch(paths: &Paths, asker: &str, node: &str) -> Result<PeerKeys, 
         .map_err(|error| error.to_string())
 }
 
-/// Answers [`Request::Remembers`].
-pub(super) fn remembers(paths: &Paths, node: &str) -> bool {
-    !root_trust(paths).entries_of(node).is_empty()
+/// Answers [`Request::HasDropped`]. A node that was added later has never had the keys, which says nothing.
+pub(super) fn has_dropped(paths: &Paths, node: &str) -> bool {
+    known_nodes(paths).contains(node) && !has_keys(paths, node)
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ mod roles;
 pub use agent::NodeAgent;
 pub use boot_units::unguard;
 pub use daemons::missing;
+pub(crate) use daemons::once_per_membership;
 pub use error::MemberError;
 pub(crate) use fencing::{Power, power_state};
 pub use halted::HaltedNodes;

@@ -114,8 +114,8 @@ pub enum Request {
     Daemons,
     /// Send the ssh keys of the running node `node` to the running node `asker`.
     Vouch { asker: String, node: String },
-    /// Report whether root still has the ssh keys of a node that was removed.
-    Remembers { node: String },
+    /// Report whether root has had the ssh keys of a former node, and no longer has them.
+    HasDropped { node: String },
     /// Pass the question of a standby's cfagent(8) to `cmserviced answer-standby`. Answered by [`Reply::Tool`].
     AnswerStandby { question: String },
     /// Pass a question to `cmserviced inventory`. Answered by [`Reply::Tool`].
@@ -277,8 +277,8 @@ pub enum Reply {
     Daemons { problems: Vec<String> },
     /// To [`Request::Vouch`].
     Keys(PeerKeys),
-    /// To [`Request::Remembers`].
-    Remembers { remembers: bool },
+    /// To [`Request::HasDropped`].
+    HasDropped { has_dropped: bool },
     /// To [`Request::History`].
     History {
         /// Oldest first.

@@ -22,8 +22,8 @@ const NO_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// When a node that could not run a package may be tried again: its fault may be fixed by then. A package whose service has
 /// failed there stays away; its agent sees to that.
 const RETRY: Duration = Duration::from_secs(60);
-/// A score that outweighs the preference for any node, but not the stickiness that keeps a package where it runs. A node with this
-/// score is not chosen, and a running package is not halted for it.
+/// A score that outweighs the preference for any node, but not the stickiness of manual failback. So even without its owner mark, such
+/// a package is not halted for this score. Twice the score is a ban.
 const NOT_CHOSEN: &str = "-999999";
 
 /// The resource: `ocf:dsau:package`, as a clone when the package runs on several nodes at once. The outer one has the name of
@@ -262,7 +262,25 @@ pub(super) fn constraints(
         ("off", format!("sg-off-{name}"), Some("1")),
         ("own", format!("sg-own-{name}"), None),
     ];
-    constraints.push(ban(name, "nodeoff", NOT_CHOSEN, off));
+    let mut not_chosen = ban(name, "nodeoff", NOT_CHOSEN, off);
+
+    // Neither does it start where a generic resource has no value yet. That is part of the same rule, because two such scores would add
+    // up to a ban, and halt the package when a crash of pacemaker-attrd erases the attributes.
+    let resources: Vec<_> = package.resources().filter(|resource| resource.before_start).collect();
+    if !resources.is_empty() {
+        let unset = |resource: &GenericResource| {
+            Element::with_id("expression", format!("sg-{name}-res-{}-unset", resource.name))
+                .set("attribute", GenericResource::attribute(&resource.name))
+                .set("operation", "not_defined")
+        };
+        let conditions = &mut not_chosen.children[0].children;
+        conditions[0] = Element::with_id("rule", format!("sg-{name}-nodeoff-any"))
+            .set("score", 0)
+            .set("boolean-op", "or")
+            .with([conditions[0].clone()])
+            .with(resources.iter().map(|resource| unset(resource)));
+    }
+    constraints.push(not_chosen);
 
     for subnet in &package.subnets {
         for attribute in monitors.attributes(subnet) {
@@ -281,18 +299,13 @@ pub(super) fn constraints(
         }
     }
 
-    constraints.extend(
-        package
-            .resources()
-            .filter(|resource| resource.before_start)
-            .flat_map(|resource| resource_bans(name, resource)),
-    );
+    constraints.extend(resources.iter().map(|resource| resource_ban(name, resource)));
     constraints.extend(relations.constraints());
     constraints
 }
 
-/// Keeps a package off the nodes where a generic resource is down, and from starting where it has no value yet.
-fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
+/// Keeps a package off the nodes where a generic resource is down.
+fn resource_ban(name: &str, resource: &GenericResource) -> Element {
     let attribute = GenericResource::attribute(&resource.name);
     let id = format!("res-{}", resource.name);
     let expression =
@@ -319,11 +332,7 @@ fn resource_bans(name: &str, resource: &GenericResource) -> [Element; 2] {
     // The only child of the constraint is its rule. The ban applies where the attribute is set and says that the resource is down.
     let rule = &mut down.children[0];
     rule.children = vec![expression("set").set("operation", "defined"), is_down];
-    let unset = [
-        ("value", attribute.clone(), None),
-        ("own", format!("sg-own-{name}"), None),
-    ];
-    [down, ban(name, &format!("{id}-unset"), NOT_CHOSEN, unset)]
+    down
 }
 
 /// The constraint that keeps a package from starting by itself. It spares the node that runs the package, and one that has a permit from

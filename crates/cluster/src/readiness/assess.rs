@@ -107,9 +107,12 @@ impl Readiness<'_> {
         Some(self.package_problems(package).iter().all(|(other, _)| *other != node))
     }
 
-    /// The daemons of a node that is leaving end one by one, so they do not count.
+    /// The daemons of a node that is leaving end one by one, so they do not count. A pending node may have lost its controller.
     fn daemon_problems(&self, node: &str) -> &[String] {
-        let is_staying = self.state.node(node).is_some_and(|node| node.online && !node.shutdown);
+        let is_staying = self
+            .state
+            .node(node)
+            .is_some_and(|node| (node.online || node.pending) && !node.shutdown);
         match self.reports.get(node) {
             Some(report) if is_staying => &report.daemons,
             _ => &[],

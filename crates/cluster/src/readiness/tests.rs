@@ -175,3 +175,18 @@ fn silence_is_not_taken_for_health() {
     assert!(!site.readiness().has_server_vote());
     assert_eq!(site.readiness().unchecked(), ["n3"]);
 }
+
+#[test]
+fn node_with_a_damaged_daemon_is_not_ready_unless_it_leaves() {
+    let mut site = Site::new();
+    site.report("n1").daemons = vec!["pacemaker-fenced does not answer".into()];
+    let db = site.configuration.packages[0].clone();
+    assert_eq!(site.readiness().is_ready(&db, "n1"), Some(false));
+    assert_eq!(
+        site.warnings(),
+        ["n1: node n1 is not ready to run package db: pacemaker-fenced does not answer"]
+    );
+
+    site.state.nodes[0].shutdown = true;
+    assert_eq!(site.warnings(), [""; 0]);
+}

@@ -15,7 +15,7 @@ use dsau_cluster::configuration::Configuration;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_cluster::model::Node;
 use dsau_setup::remote::SshRemote;
-use dsau_transfer::keys::KeyStore;
+use dsau_transfer::keys::{KeyStore, PublicKey};
 
 use crate::remote::client;
 use crate::site::local::USER;
@@ -24,8 +24,8 @@ use crate::site::local::USER;
 const INTERVAL: Duration = Duration::from_secs(20);
 /// A member that could not be completed is tried again after this time.
 const RETRY: Duration = Duration::from_secs(600);
-/// The same for one that could not be asked. The logins with a member that was down take a moment to catch up.
-const LOGIN_RETRY: Duration = Duration::from_secs(30);
+/// The same for one that could not be asked for the first time. The logins with a member that was down take a moment to catch up.
+const LOGIN_RETRY: Duration = Duration::from_secs(40);
 
 /// The state of a member that is up: whether it has the master's key and the files of the package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,8 @@ fn check_members(paths: &Paths, members: &mut BTreeMap<String, Member>) {
     for node in due(members, &up, Instant::now()) {
         let state = match complete(paths, &node) {
             Ok(()) => Member::Complete,
-            Err(pause) => Member::Failed(Instant::now() + pause),
+            Err(pause) if members.get(&node) == Some(&Member::New) => Member::Failed(Instant::now() + pause),
+            Err(_) => Member::Failed(Instant::now() + RETRY),
         };
         members.insert(node, state);
     }
@@ -88,14 +89,13 @@ fn due(members: &mut BTreeMap<String, Member>, up: &[String], now: Instant) -> V
 }
 
 /// The addresses from which the master can call a member: those of all members, and that of the package.
-fn master_addresses(paths: &Paths) -> Vec<IpAddr> {
-    let store = KeyStore::at(paths.ppkeys());
-    let own = store.load_local().ok().map(|key| key.public());
-    let trusted = store.all_trusted().unwrap_or_default().into_iter();
-    trusted
-        .filter(|trusted| trusted.user == USER && Some(&trusted.key) == own.as_ref() && !trusted.address.is_loopback())
-        .map(|trusted| trusted.address)
-        .collect()
+fn master_addresses(paths: &Paths, key: &PublicKey) -> Option<Vec<IpAddr>> {
+    let mut trusted = KeyStore::at(paths.ppkeys()).all_trusted().ok()?;
+    trusted.retain(|trusted| trusted.user == USER && trusted.key == *key && !trusted.address.is_loopback());
+    // A member that was added has the key for all addresses in the cluster file, and the others only for those of its name.
+    let nodes = Configuration::load(paths)?.cluster.nodes;
+    let listed = nodes.iter().flat_map(Node::ips);
+    Some(trusted.iter().map(|trusted| trusted.address).chain(listed).collect())
 }
 
 /// Runs csync_dispatcher(1) for a member that lacks the key or the files. The error is the time until the next try.
@@ -112,12 +112,7 @@ fn complete(paths: &Paths, node: &str) -> Result<(), Duration> {
     };
 
     if client::member_key(node).run(&remote).map_err(unreachable)? == Some(hex(&sha256(key.pem().as_bytes()))) {
-        let mut addresses = master_addresses(paths);
-        // A member that was added has the key for all addresses in the cluster file, and the others only for those of its name.
-        let nodes = Configuration::load(paths)
-            .map(|applied| applied.cluster.nodes)
-            .unwrap_or_default();
-        addresses.extend(nodes.iter().flat_map(Node::ips));
+        let addresses = master_addresses(paths, &key).ok_or(RETRY)?;
         return client::trust_only(node, &addresses, &key)
             .run(&remote)
             .map_err(unreachable);

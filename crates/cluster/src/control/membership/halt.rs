@@ -9,10 +9,10 @@ use crate::control::packages::halting::{await_halt, not_halted};
 use crate::control::permit::{Operation, RunningOperation, permit, permit_running};
 use crate::control::probe::presence;
 use crate::control::survey::{Presence, Running, Survey};
-use crate::engine::{Engine, EngineState, running_on};
+use crate::engine::{Engine, EngineError, EngineState, running_on};
 use crate::model::{ClusterConfig, Node};
-use crate::node::protocol::Request;
-use crate::node::{ClusterNodes, Member};
+use crate::node::protocol::{Reply, Request};
+use crate::node::{ClusterNodes, Member, MemberError};
 use dsau_base::sys::{Paths, wait};
 
 /// How long a halt of packages may take before the node is left as it is: the longest time-out that a script can have.
@@ -109,23 +109,46 @@ pub(super) fn leave(member: &Member, state: &EngineState) -> Result<Option<LostR
 
 /// Fails if the other nodes take the end of a node for a failure, although its Pacemaker was told to stop. `engine` is that of another
 /// node, and `before` the state before the halt.
-pub fn confirm_left(engine: &Engine<'_>, node: &str, before: &EngineState) -> Result<(), ControlError> {
+pub fn confirm_left(
+    engine: &Engine<'_>,
+    cluster: &ClusterConfig,
+    node: &str,
+    before: &EngineState,
+) -> Result<(), ControlError> {
     let fencings = |state: &EngineState| state.fencing.iter().filter(|fencing| fencing.node == node).count();
     let is_fenced =
         |state: &EngineState| state.node(node).is_some_and(|node| node.unclean) || fencings(state) > fencings(before);
-    let is_decided = |state: &Option<EngineState>| {
-        state
-            .as_ref()
-            .is_none_or(|state| is_fenced(state) || state.node(node).is_none_or(|node| !node.online))
+    let is_decided = |state: &Result<EngineState, EngineError>| match state {
+        Ok(state) => is_fenced(state) || state.node(node).is_none_or(|node| !node.online),
+        // The other node is being halted too.
+        Err(error) => matches!(error, EngineError::NotRunning | EngineError::Member(_)),
     };
-    match wait::poll(
-        MEMBERSHIP,
-        Duration::from_millis(300),
-        || engine.state().ok(),
-        is_decided,
-    ) {
-        Some(state) if is_fenced(&state) => Err(ControlError::FencedInHalt(node.to_string())),
+    let limit = MEMBERSHIP.max(cluster.failure_timeout() * 2);
+    match wait::poll(limit, Duration::from_millis(300), || engine.state(), is_decided) {
+        Ok(state) if is_fenced(&state) => Err(ControlError::FencedInHalt(node.to_string())),
         _ => Ok(()),
+    }
+}
+
+/// If a daemon of the node does not work, that is the likely cause of an `error` of its tools.
+pub fn blame_daemons(member: &Member, error: ControlError) -> ControlError {
+    if !matches!(
+        error,
+        ControlError::Engine(_) | ControlError::Member(MemberError::Refused { .. })
+    ) {
+        return error;
+    }
+    match member.ask(&Request::Daemons) {
+        Ok(Reply::Daemons { mut problems }) if !problems.is_empty() => {
+            if !matches!(error, ControlError::Engine(EngineError::NotRunning)) {
+                problems.push(error.to_string());
+            }
+            ControlError::DamagedNode {
+                node: member.name.clone(),
+                why: problems.join("; "),
+            }
+        }
+        _ => error,
     }
 }
 

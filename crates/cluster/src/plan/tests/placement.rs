@@ -241,6 +241,28 @@ fn disabled_node_keeps_its_package_but_gets_none() {
 }
 
 #[test]
+fn package_stays_when_its_node_loses_all_attributes() {
+    testkit::needs!("crm_verify");
+    let text = "package_name web\nnode_name *\n\
+                generic_resource_name a\ngeneric_resource_evaluation_type before_package_start\n\
+                generic_resource_name b\ngeneric_resource_evaluation_type before_package_start\n";
+    let mut cluster = Simulation::new(2, &[read_package("p", text.as_bytes()).unwrap().config]);
+    cluster.attribute("n2", "sg-res-a", Some("up"));
+    assert_eq!(cluster.run(&[]), "web@-");
+    cluster.attribute("n2", "sg-res-b", Some("up"));
+    cluster.attribute("n2", "sg-off-web", Some("1"));
+    assert_eq!(cluster.run(&[]), "web@-");
+    cluster.attribute("n2", "sg-off-web", None);
+    assert_eq!(cluster.run(&[]), "web@n2");
+
+    cluster.attribute("n2", "sg-off-web", Some("1"));
+    for name in ["sg-res-a", "sg-res-b", "sg-own-web"] {
+        cluster.attribute("n2", name, None);
+    }
+    assert_eq!(cluster.run(&[]), "web@n2");
+}
+
+#[test]
 fn failed_service_moves_the_package_and_disables_the_node() {
     testkit::needs!("crm_verify");
     let mut cluster = Simulation::new(2, &[package("web", "NODE_NAME n1\nNODE_NAME n2\n")]);

@@ -68,7 +68,8 @@ impl Trust<'_> {
     }
 
     /// Installs the keys of a member where those of the member `sender` are. The former keys of one that `is_reinstalled` are removed.
-    pub fn admit(&self, host: &Host, keys: &PeerKeys, is_reinstalled: bool, sender: &Host) -> io::Result<()> {
+    /// Returns whether anything was missing.
+    pub fn admit(&self, host: &Host, keys: &PeerKeys, is_reinstalled: bool, sender: &Host) -> io::Result<bool> {
         let name = &host.name;
         let config = self.config_of(host)?;
         let known = &config.known_as;
@@ -94,7 +95,9 @@ impl Trust<'_> {
         }
 
         if is_reinstalled && !keys.host_keys.is_empty() {
-            self.dismiss(name)?;
+            if keys.user_key.is_some() {
+                self.dismiss(name, &sender.name)?;
+            }
             let usual = ["known_hosts", "known_hosts2"].map(|file| self.home.join(".ssh").join(file));
             let files: BTreeSet<&Path> = usual.iter().chain(&config.known_files).map(AsRef::as_ref).collect();
             for file in files.into_iter().filter(|file| file.exists()) {
@@ -103,7 +106,7 @@ impl Trust<'_> {
         }
         let report = self.change_here(Verb::Add, group.as_deref().unwrap_or(&self.group), &input)?;
         if report.changed.is_empty() {
-            Ok(())
+            Ok(report.count > 0)
         } else {
             Err(io::Error::other("another host key is pinned for it"))
         }
@@ -121,9 +124,14 @@ impl Trust<'_> {
         journal.lines().filter_map(entry).collect()
     }
 
-    /// Removes what csshsetup(1) has installed for a member.
-    pub fn dismiss(&self, short_name: &str) -> io::Result<()> {
-        for (group, name) in self.entries_of(short_name) {
+    /// Removes what csshsetup(1) has installed for a member, in the groups that it shares with the member `fellow`.
+    pub fn dismiss(&self, short_name: &str, fellow: &str) -> io::Result<()> {
+        let groups: BTreeSet<_> = self.entries_of(fellow).into_iter().map(|(group, _)| group).collect();
+        for (group, name) in self
+            .entries_of(short_name)
+            .into_iter()
+            .filter(|(group, _)| groups.contains(group))
+        {
             self.change_here(Verb::Undo, &group, &format!("host {name}\nformer {name} -\n"))?;
         }
         Ok(())

@@ -5,6 +5,6 @@ for file in "$keys"/root-*.pub; do
     address=${address%.pub}
     case " $* " in *" $address "*) continue ;; esac
     # Other files are for loopback addresses, or have the name of a host.
-    case $address in 127.* | ::1 | *[!0-9a-f.:]*) continue ;; esac
+    case $address in 127.* | ::1) continue ;; *:*) ;; *[!0-9.]*) continue ;; esac
     ! cmp -s "$new" "$file" || rm "$file"
 done
