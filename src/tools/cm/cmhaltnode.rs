@@ -89,6 +89,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
     let before = Survey::of(&nodes)?;
     // When the system shuts down, nobody reads the hints, and the machine must not wait to see where the packages start.
     let is_attended = !super::recording::is_system_event();
+    let witnessed = if is_attended { before.state() } else { None };
     for member in &nodes.members {
         let is_halted = before.node(&member.name).is_some_and(|info| !info.pacemaker);
         if options.stay_out {
@@ -100,7 +101,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
         let needs_only_mark = options.stay_out && is_halted;
         if !needs_only_mark {
             let was_out = before.node(&member.name).is_some_and(|info| info.stays_out);
-            halt(&site, member, &options, args, before.state().filter(|_| is_attended)).inspect_err(|_| {
+            halt(&site, member, &options, args, witnessed).inspect_err(|_| {
                 if options.stay_out && !was_out {
                     let _ = member.ask(&Request::StayOut { stays_out: false });
                 }
@@ -144,7 +145,7 @@ fn halt(
     };
     // A node that dies meanwhile shows as a lost connection, or as an error of a tool.
     let may_be_fenced = matches!(halted, Ok(_) | Err(ControlError::Member(_) | ControlError::Engine(_)));
-    if let Some(before) = before.filter(|_| may_be_fenced) {
+    if may_be_fenced && let Some(before) = before {
         let mut others = site.node_names();
         others.retain(|name| *name != member.name && before.node(name).is_some_and(|node| node.online));
         if let Ok((witness, _)) = site.connect(&others).0.into_running() {

@@ -274,7 +274,9 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
         return Err(error.into());
     }
     ask_daemons(&nodes, &mut reports);
-    if let Some(member) = nodes.member(target).filter(|_| can_check(&reports, target)) {
+    if let Some(member) = nodes.member(target)
+        && can_check(&reports, target)
+    {
         match member.ask(&check_request(site)) {
             Ok(Reply::Readiness(check)) => reports.entry(member.name.clone()).or_default().check = Some(*check),
             Err(error) if !error.is_unknown_request() => return Err(error.into()),

@@ -18,6 +18,7 @@
 //! | `membership` | starting, halting and detaching nodes |
 //! | `configure` | checking and applying a configuration |
 //! | `scenario` | assumed changes, for cmeval(8) |
+//! | `logins` | root's ssh logins with nodes that have come or gone meanwhile |
 //! | `upkeep` | the periodic work of each running node |
 
 pub mod change;
@@ -25,6 +26,7 @@ pub mod configure;
 mod disks;
 pub mod distribution;
 mod error;
+pub mod logins;
 mod membership;
 mod packages;
 mod permit;

@@ -1,26 +1,26 @@
 //! What each running node does every few seconds, as Pacemaker's resource `sg-quorum`.
 
+use std::io;
+
 use super::distribution::current;
 use super::error::ControlError;
+use super::logins;
 use super::membership::absent::Absent;
 use super::membership::{detach, formation};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
 use crate::history::Recorder;
 use crate::local_node::this_node;
-use crate::node::{HaltedNodes, fetch_history, follow_quorum_server, logins, once_per_membership, readiness};
+use crate::node::{HaltedNodes, Member, fetch_history, follow_quorum_server, once_per_membership, readiness, root_ssh};
 use crate::package::{guard_units, resources};
 use crate::plan::attributes;
-use crate::readiness::Readiness;
+use crate::readiness::{ATTRIBUTE, Readiness};
 use dsau_base::sys::Paths;
 
 /// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
 /// the applied files, root's logins, the guards of units, the report on readiness and the history up to date.
 pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
-    let watched = match Configuration::load(paths) {
-        Some(configuration) => readiness::watch_daemons(paths, &configuration.cluster, &this_node()),
-        None => Ok(()),
-    };
+    let watched = watch_daemons(paths);
     let engine = Engine::new(&LocalRunner);
     let state = engine.state()?;
     if !state.quorate {
@@ -35,6 +35,30 @@ pub fn keep_votes(paths: &Paths) -> Result<(), ControlError> {
         report_readiness(paths, &state)
     };
     maintained.and(reported).and(watched.map_err(ControlError::Readiness))
+}
+
+/// If the daemon that would publish a fault is affected itself, another node does that. The last report must not go on saying that all
+/// is well.
+fn watch_daemons(paths: &Paths) -> io::Result<()> {
+    let Some(Configuration { cluster, .. }) = Configuration::load(paths) else {
+        return Ok(());
+    };
+    let here = this_node();
+    let Some(report) = readiness::watch_daemons(paths, &cluster, &here)? else {
+        return Ok(());
+    };
+
+    let value = report.encode()?;
+    for node in cluster.nodes.iter().filter(|node| *node.name != here) {
+        if let Ok(member) = Member::remote(&node.name, node.ips(), &root_ssh())
+            && Engine::new(&member)
+                .set_private_attribute_of(&here, ATTRIBUTE, &value)
+                .is_ok()
+        {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn report_readiness(paths: &Paths, state: &EngineState) -> Result<(), ControlError> {

@@ -13,7 +13,7 @@ use super::config::StagedConfig;
 use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NOT_UNDERSTOOD, NodeInfo, Reply, Request, VERSION};
 use super::readiness;
 use super::remote::{Remote, root_ssh};
-use super::{boot_units, certificate, daemon_health, daemons, fencing, lock_device, logins, programs, roles};
+use super::{boot_units, certificate, daemon_health, daemons, fencing, lock_device, programs, roles, root_keys};
 use crate::alerted::Alerted;
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
@@ -163,12 +163,12 @@ impl NodeAgent {
                 let problems = daemon_health::problems(&this_node());
                 return Reply::Daemons { problems };
             }
-            Request::Vouch { asker, node } => match logins::vouch(&self.paths, asker, node) {
+            Request::Vouch { asker, node } => match root_keys::vouch(&self.paths, asker, node) {
                 Ok(keys) => return Reply::Keys(keys),
                 Err(why) => Err(why),
             },
             Request::HasDropped { node } => {
-                let has_dropped = logins::has_dropped(&self.paths, node);
+                let has_dropped = root_keys::has_dropped(&self.paths, node);
                 return Reply::HasDropped { has_dropped };
             }
             Request::AnswerStandby { question } => return self.pass_on("answer-standby", question),

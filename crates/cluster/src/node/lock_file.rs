@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use dsau_base::sys::Paths;
 
 /// Opens a lock file without locking it. It is not in /run/lock, where any user could create it first and hold it.
-pub(super) fn open(paths: &Paths, name: &str) -> Result<File, String> {
+pub(crate) fn open(paths: &Paths, name: &str) -> Result<File, String> {
     let directory = paths.at("/run/dsau");
     let path = directory.join(name);
     fs::create_dir_all(&directory)

@@ -19,8 +19,7 @@ mod halted;
 mod history;
 pub(crate) mod loaded_conf;
 mod lock_device;
-mod lock_file;
-pub mod logins;
+pub(crate) mod lock_file;
 mod member;
 mod members;
 mod programs;
@@ -29,6 +28,7 @@ mod quorum_device;
 pub mod readiness;
 mod remote;
 mod roles;
+pub(crate) mod root_keys;
 
 pub use agent::NodeAgent;
 pub use boot_units::unguard;

@@ -10,12 +10,12 @@ use std::time::Duration;
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+use super::daemon_health;
 use super::fencing::{check_devices, check_fence_tools};
-use super::{Member, daemon_health, root_ssh};
 use crate::applied::Applied;
 use crate::config_files::ConfigKind;
 use crate::configuration::Configuration;
-use crate::engine::{Engine, EngineState, HastyRunner, LocalRunner, ServerConnection, escape_non_ascii};
+use crate::engine::{Engine, EngineState, HastyRunner, LocalRunner, ServerConnection};
 use crate::files;
 use crate::local_node::this_node;
 use crate::model::{ClusterConfig, PackageConfig};
@@ -70,7 +70,7 @@ impl Stored {
     }
 }
 
-pub(super) fn now() -> u64 {
+pub(crate) fn now() -> u64 {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(0, |time| Duration::from(time).as_secs())
 }
 
@@ -90,13 +90,13 @@ fn interval(paths: &Paths) -> u64 {
         .unwrap_or(INTERVAL)
 }
 
-/// Changes what is stored, and publishes the report if it differs from `known`.
+/// Changes what is stored, and publishes the report if it differs from `known`. Also returns whether it is published.
 fn update(
     paths: &Paths,
     cluster: &ClusterConfig,
     known: Option<&Report>,
     change: impl FnOnce(&mut Stored),
-) -> io::Result<Report> {
+) -> io::Result<(Report, bool)> {
     let runner = HastyRunner(daemon_health::ANSWER);
     let mut connections = Engine::new(&runner).connections(cluster.quorum_server.is_some());
     let limit = OVERDUE + fence_query_time(cluster).as_secs();
@@ -118,45 +118,25 @@ fn update(
         check: stored.check,
         daemons: stored.daemons.0,
     };
-    if known != Some(&report) {
-        publish(cluster, &report)?;
-    }
-    Ok(report)
-}
-
-/// A failure is ignored: on a halted node it is expected, and a running one tries again.
-fn publish(cluster: &ClusterConfig, report: &Report) -> io::Result<()> {
-    let value = escape_non_ascii(&serde_json::to_string(report)?);
-    let runner = HastyRunner(daemon_health::ANSWER);
-    if Engine::new(&runner).set_private_attribute(ATTRIBUTE, &value).is_ok() || report.daemons.is_empty() {
-        return Ok(());
-    }
-
-    // The daemon that would publish the report is among those that do not work. Its last report must not go on saying that all is well.
-    let here = this_node();
-    for node in cluster.nodes.iter().filter(|node| *node.name != here) {
-        let Ok(member) = Member::remote(&node.name, node.ips(), &root_ssh()) else {
-            continue;
-        };
-        if Engine::new(&member)
-            .set_private_attribute_of(&here, ATTRIBUTE, &value)
-            .is_ok()
-        {
-            break;
-        }
-    }
-    Ok(())
+    // This fails on a halted node. A running one repeats it.
+    let is_published = known == Some(&report)
+        || Engine::new(&runner)
+            .set_private_attribute(ATTRIBUTE, &report.encode()?)
+            .is_ok();
+    Ok((report, is_published))
 }
 
 /// Looks at the daemons if that is due. It must come before all periodic work that would wait for one of them.
-pub(crate) fn watch_daemons(paths: &Paths, cluster: &ClusterConfig, node: &str) -> io::Result<()> {
+/// Returns the report if it has a fault, and they cannot publish it.
+pub(crate) fn watch_daemons(paths: &Paths, cluster: &ClusterConfig, node: &str) -> io::Result<Option<Report>> {
     let stored = fs::read(paths.at(RESULT)).unwrap_or_default();
     let (known, seen_at) = serde_json::from_slice::<Stored>(&stored).unwrap_or_default().daemons;
     if known.is_empty() && now() < seen_at + DAEMON_INTERVAL {
-        return Ok(());
+        return Ok(None);
     }
     let problems = daemon_health::problems(node);
-    update(paths, cluster, None, |stored| stored.daemons = (problems, now())).map(drop)
+    let (report, is_published) = update(paths, cluster, None, |stored| stored.daemons = (problems, now()))?;
+    Ok((!is_published && !report.daemons.is_empty()).then_some(report))
 }
 
 /// The periodic work of a running node: publishes its connections, and starts a check if one is due. Returns the reports of all nodes.
@@ -171,7 +151,7 @@ pub(crate) fn keep(
     let mut reports = published(&engine);
     let scope = Scope::of(cluster, generation, state, &reports, node);
     let mut is_due = false;
-    let report = update(paths, cluster, reports.get(node), |stored| {
+    let (report, _) = update(paths, cluster, reports.get(node), |stored| {
         // A check is due if the last one had another scope, or is older than the interval.
         let is_current = stored.check.as_ref().is_some_and(|check| check.scope == scope);
         // But no check is started while a node is to be fenced: its queries of the fence devices could be in the way.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{Connections, Engine, EngineState};
+use crate::engine::{Connections, Engine, EngineState, escape_non_ascii};
 use crate::model::ClusterConfig;
 use crate::package::Inspection;
 
@@ -25,6 +25,13 @@ pub struct Report {
     pub is_overdue: bool,
     /// What is wrong with the daemons of Corosync and Pacemaker.
     pub daemons: Vec<String>,
+}
+
+impl Report {
+    /// The value of the attribute.
+    pub(crate) fn encode(&self) -> serde_json::Result<String> {
+        Ok(escape_non_ascii(&serde_json::to_string(self)?))
+    }
 }
 
 /// The result of a check.

@@ -331,9 +331,11 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> (Vec<Vec<Va
     }
 
     let mut named = BTreeMap::new();
-    for (hosts, summary, ..) in states.iter().filter(|_| comparison.is_some()) {
-        let others = hosts_named_by(tree, &hosts[0], summary);
-        named.extend(hosts.iter().map(|host| (host.clone(), others.clone())));
+    if comparison.is_some() {
+        for (hosts, summary, ..) in &states {
+            let others = hosts_named_by(tree, &hosts[0], summary);
+            named.extend(hosts.iter().map(|host| (host.clone(), others.clone())));
+        }
     }
 
     let mut kinds = BTreeMap::<_, Vec<Variant>>::new();

@@ -14,8 +14,8 @@ use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER, AWAIT_HEALTH};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::action::{Checks, record_restart};
-use dsau_cluster::control;
-use dsau_cluster::node::{logins, readiness};
+use dsau_cluster::control::{self, logins};
+use dsau_cluster::node::readiness;
 use dsau_cluster::package::{
     ActionFailure, Agent, Parameters, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
 };

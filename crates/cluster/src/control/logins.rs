@@ -5,27 +5,23 @@
 //! in, for the keys. That node answers only as a member of the quorate cluster, and only with keys that have just worked for itself. So a
 //! node that is out of date can mislead nobody. After the logins have worked, a changed host key is never accepted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::Duration;
 use std::{fs, io};
 
-use nix::unistd::{Uid, User};
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{Reply, Request};
-use super::readiness::now;
-use super::{Member, MemberError, lock_file, root_ssh};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineState, LocalRunner};
 use crate::local_node::this_node;
 use crate::model::{ClusterConfig, Node};
+use crate::node::protocol::{Reply, Request};
+use crate::node::readiness::now;
+use crate::node::root_keys::{has_keys, host, is_running, known_nodes, note_nodes, root_trust};
+use crate::node::{Member, MemberError, lock_file, root_ssh};
 use crate::package::keeper;
-use dsau_base::hosts::Host;
 use dsau_base::sys::{Paths, lock, replace, session};
-use dsau_fanout::fan::Options;
-use dsau_fanout::fan::trust::Trust;
-use dsau_fanout::fan::trust::peers::PeerKeys;
 use dsau_fanout::ssh::Cause;
 
 /// The action of cmserviced(8) that runs [`catch_up`].
@@ -33,8 +29,6 @@ pub const ACTION: &str = "logins";
 /// The file that holds [`Progress`].
 const PROGRESS: &str = "/run/dsau/logins";
 const LOCK: &str = "logins.lock";
-/// The nodes of which root has ever had keys from csshsetup(1), one on each line.
-const KNOWN_NODES: &str = "/var/adm/cmcluster/known-nodes";
 /// The seconds after the first failure, which double with each further one, and their limit.
 const FIRST_RETRY: u64 = 5;
 const LAST_RETRY: u64 = 900;
@@ -86,30 +80,9 @@ impl Progress {
     }
 }
 
-fn is_running(state: &EngineState, node: &str) -> bool {
-    state.quorate && state.node(node).is_some_and(|node| node.online && !node.unclean)
-}
-
 fn running_others<'a>(cluster: &'a ClusterConfig, state: &EngineState, here: &str) -> Vec<&'a Node> {
     let is_other = |node: &&Node| *node.name != *here && is_running(state, &node.name);
     cluster.nodes.iter().filter(is_other).collect()
-}
-
-fn root_trust(paths: &Paths) -> Trust<'static> {
-    let root = User::from_uid(Uid::from_raw(0)).ok().flatten();
-    Trust {
-        ssh: root_ssh(),
-        options: Options::default(),
-        home: paths.at(&root.map_or("/root".into(), |root| root.dir.to_string_lossy().into_owned())),
-        group: "members".into(),
-        key_type: None,
-        stop: None,
-        progress: None,
-    }
-}
-
-fn host(node: &str) -> Result<Host, String> {
-    Host::named(node).map_err(|error| error.to_string())
 }
 
 /// Starts [`catch_up`] in a process of its own if a node is due, because Pacemaker waits for the caller.
@@ -206,18 +179,9 @@ fn learn(paths: &Paths, members: &[Member], node: &str, failure: &MemberError) -
     Err("no other node has its keys; run 'csshsetup -r' with all nodes".into())
 }
 
-fn known_nodes(paths: &Paths) -> BTreeSet<String> {
-    let text = fs::read_to_string(paths.at(KNOWN_NODES)).unwrap_or_default();
-    text.lines().map(String::from).collect()
-}
-
-fn has_keys(paths: &Paths, node: &str) -> bool {
-    !root_trust(paths).entries_of(node).is_empty()
-}
-
 /// Removes the keys of each former node that one of the `members` has dropped, and notes the present nodes.
 fn forget_removed(paths: &Paths, cluster: &ClusterConfig, members: &[Member]) -> io::Result<Vec<String>> {
-    let mut known = known_nodes(paths);
+    let known = known_nodes(paths);
     let mut lines = Vec::new();
     for node in known
         .iter()
@@ -234,35 +198,8 @@ fn forget_removed(paths: &Paths, cluster: &ClusterConfig, members: &[Member]) ->
         }
     }
 
-    let count = known.len();
-    let present = cluster.nodes.iter().map(|node| node.name.to_string());
-    known.extend(present.filter(|node| has_keys(paths, node)));
-    if known.len() > count {
-        let file = paths.at(KNOWN_NODES);
-        file.parent().map_or(Ok(()), fs::create_dir_all)?;
-        let text: String = known.iter().map(|node| format!("{node}\n")).collect();
-        replace(&file, text.as_bytes(), 0o644)?;
-    }
+    note_nodes(paths, cluster)?;
     Ok(lines)
-}
-
-/// Answers [`Request::Vouch`].
-pub(super) fn vouch(paths: &Paths, asker: &str, node: &str) -> Result<PeerKeys, String> {
-    let configuration = Configuration::load(paths).ok_or("it is not configured in a cluster")?;
-    let state = Engine::new(&LocalRunner).state().map_err(|error| error.to_string())?;
-    for name in [&this_node(), asker, node] {
-        if configuration.cluster.node(name).is_none() || !is_running(&state, name) {
-            return Err(format!("{name} is not a running node of a quorate cluster"));
-        }
-    }
-    root_trust(paths)
-        .vouch_for(&host(node)?)
-        .map_err(|error| error.to_string())
-}
-
-/// Answers [`Request::HasDropped`]. A node that was added later has never had the keys, which says nothing.
-pub(super) fn has_dropped(paths: &Paths, node: &str) -> bool {
-    known_nodes(paths).contains(node) && !has_keys(paths, node)
 }
 
 #[cfg(test)]
