@@ -189,8 +189,9 @@ fn forget_removed(paths: &Paths, cluster: &ClusterConfig, members: &[Member]) ->
     {
         let request = Request::HasDropped { node: node.clone() };
         let has_dropped = |member: &&Member| member.ask(&request) == Ok(Reply::HasDropped { has_dropped: true });
-        if let Some(member) = members.iter().find(has_dropped) {
-            root_trust(paths).dismiss(node, &member.name)?;
+        if let Some(member) = members.iter().find(has_dropped)
+            && root_trust(paths).dismiss(node, &host(&member.name).map_err(io::Error::other)?)?
+        {
             lines.push(format!(
                 "removed the ssh keys of the former node {node}, as node {} has",
                 member.name

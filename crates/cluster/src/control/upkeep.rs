@@ -115,9 +115,9 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         restore_attributes(paths, engine, state, &here)?;
     }
     // cmrunnode(8) has usually done this. No newer ban is lost, since none is permanent before this node has set `FEATURES`.
-    once_per_membership(paths, || engine.lift_bans(&here))?;
+    let lifted = once_per_membership(paths, || engine.lift_bans(&here)).map_err(ControlError::from);
     let level = attributes::FEATURE_LEVEL.to_string();
-    if state.attribute(&here, attributes::FEATURES) != Some(&level) {
+    if lifted.is_ok() && state.attribute(&here, attributes::FEATURES) != Some(&level) {
         engine.node_attribute(attributes::FEATURES, &here, Some(&level))?;
     }
 
@@ -137,6 +137,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
     // A failure of one of these steps has not prevented the others, and is reported only here.
     connected
         .map_err(ControlError::QuorumDevice)
+        .and(lifted)
         .and(current)
         .and(reattached)
         .and(remembered)

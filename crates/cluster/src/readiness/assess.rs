@@ -182,7 +182,8 @@ impl Readiness<'_> {
                 let problems = self.daemon_problems(node);
                 if !problems.is_empty() {
                     let hint = format!(
-                        "see /var/log/pacemaker/pacemaker.log there; if it does not recover, run 'cmcheckconf --reset {node}' on another node"
+                        "see /var/log/pacemaker/pacemaker.log there; if it does not recover, \
+                         run 'cmcheckconf --reset {node}' on another node"
                     );
                     troubles.push(Trouble::not_ready(node, &package.name, &problems.join("; "), &hint));
                 }

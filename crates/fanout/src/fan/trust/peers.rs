@@ -96,7 +96,7 @@ impl Trust<'_> {
 
         if is_reinstalled && !keys.host_keys.is_empty() {
             if keys.user_key.is_some() {
-                self.dismiss(name, &sender.name)?;
+                self.dismiss(name, sender)?;
             }
             let usual = ["known_hosts", "known_hosts2"].map(|file| self.home.join(".ssh").join(file));
             let files: BTreeSet<&Path> = usual.iter().chain(&config.known_files).map(AsRef::as_ref).collect();
@@ -124,16 +124,24 @@ impl Trust<'_> {
         journal.lines().filter_map(entry).collect()
     }
 
-    /// Removes what csshsetup(1) has installed for a member, in the groups that it shares with the member `fellow`.
-    pub fn dismiss(&self, short_name: &str, fellow: &str) -> io::Result<()> {
-        let groups: BTreeSet<_> = self.entries_of(fellow).into_iter().map(|(group, _)| group).collect();
-        for (group, name) in self
-            .entries_of(short_name)
+    /// Removes what csshsetup(1) has installed for a member, in the groups that it shares with the member `fellow`. Returns whether there
+    /// was anything.
+    pub fn dismiss(&self, short_name: &str, fellow: &Host) -> io::Result<bool> {
+        // The user key of `fellow` may have been admitted before, and its host key may be pinned elsewhere.
+        let mut groups: BTreeSet<_> = self
+            .entries_of(&fellow.name)
             .into_iter()
-            .filter(|(group, _)| groups.contains(group))
-        {
-            self.change_here(Verb::Undo, &group, &format!("host {name}\nformer {name} -\n"))?;
+            .map(|(group, _)| group)
+            .collect();
+        if let KeyLocation::GroupFile(group) = key_location(&self.config_of(fellow)?) {
+            groups.insert(group);
         }
-        Ok(())
+
+        let mut entries = self.entries_of(short_name);
+        entries.retain(|(group, _)| groups.contains(group));
+        for (group, name) in &entries {
+            self.change_here(Verb::Undo, group, &format!("host {name}\nformer {name} -\n"))?;
+        }
+        Ok(!entries.is_empty())
     }
 }
