@@ -66,8 +66,7 @@ fn main(args: &super::Args) -> Result<Exit, Fail> {
             return Err(nodes
                 .members
                 .iter()
-                .fold(error, |error, member| blame_daemons(member, error))
-                .into());
+                .fold(error, |error, member| blame_daemons(member, error)));
         };
         Prediction::of(&site, member, |_, copy| {
             let halt = |node: &&str| -> Result<(), ControlError> {
