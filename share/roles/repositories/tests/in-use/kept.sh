@@ -1,0 +1,8 @@
+# shellcheck shell=bash source-path=SCRIPTDIR
+. ../vendor.bash
+serve
+rejects "$(values vendor)" 'another entry in /etc/apt' apt-get --error-on=any update
+rm /etc/apt/sources.list.d/vendor.list
+accepts "$(values vendor)"
+apt-get --error-on=any update
+apt-cache policy shop-agent | grep "$URL"

@@ -1,0 +1,3 @@
+# shellcheck shell=bash
+# apt can read its sources and preferences.
+apt-cache policy >/dev/null
