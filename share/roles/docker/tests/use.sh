@@ -1,0 +1,3 @@
+# shellcheck shell=bash
+# Docker answers.
+docker info
