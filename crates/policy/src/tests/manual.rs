@@ -1,12 +1,16 @@
-//! cfagent.conf(5) is complete.
+//! cfagent.conf(5) and cflegacy(5) together are complete.
 
 use super::*;
 use crate::keywords::{attr, builtin_variables, edit, function_names};
 
 #[test]
 fn manual_names_every_keyword() {
-    let page = include_str!("../../../../man/cfagent.conf.5").to_ascii_lowercase();
-    let words: std::collections::HashSet<&str> = page
+    let pages = concat!(
+        include_str!("../../../../man/cfagent.conf.5"),
+        include_str!("../../../../man/cflegacy.5"),
+    )
+    .to_ascii_lowercase();
+    let words: std::collections::HashSet<&str> = pages
         .split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != '-')
         .collect();
     let tables = [

@@ -218,11 +218,11 @@ fn what_has_no_effect_on_linux_is_told_once_with_its_place() {
 fn the_manual_and_the_list_of_deviations_name_all_that_has_no_effect() {
     let root = support::project();
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
-    let (page, list) = (read("man/cfagent.conf.5"), read("share/doc/deviations.md"));
+    let (page, list) = (read("man/cflegacy.5"), read("share/doc/deviations.md"));
     let section = page.split(".Ss Without effect on Linux").nth(1).unwrap();
     for name in dsau::agent::without_effect() {
         let bare = name.trim_end_matches([':', '=']);
-        assert!(section.contains(bare), "{name} is missing in cfagent.conf(5)");
+        assert!(section.contains(bare), "{name} is missing in cflegacy(5)");
         assert!(
             list.contains(&format!("`{name}`")),
             "{name} is missing in deviations.md"
