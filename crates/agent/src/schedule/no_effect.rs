@@ -1,5 +1,5 @@
 //! The sections, attributes and variables that a policy may use, but that have no effect on Linux.
-//! cfagent.conf(5) has the same table.
+//! cflegacy(5) has the same table.
 
 use std::collections::HashSet;
 

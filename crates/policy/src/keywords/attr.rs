@@ -1,5 +1,5 @@
-//! Attribute names: the order that resolves abbreviations, and the attributes of each section (cfagent.conf(5),
-//! ATTRIBUTES).
+//! Attribute names: the order that resolves abbreviations, and the attributes of each section (cflegacy(5), ATTRIBUTES,
+//! and cfagent.conf(5)).
 
 use crate::Section;
 use dsau_base::text::did_you_mean;

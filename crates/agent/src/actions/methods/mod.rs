@@ -1,5 +1,5 @@
 //! `methods:`: policies that are called like functions, on this or another host. See "methods" in
-//! cfagent.conf(5).
+//! cflegacy(5).
 //!
 //! | file | owns |
 //! |---|---|

@@ -1,5 +1,5 @@
 //! Network file systems: which ones the policy wants here, in the file system table and mounted. See "mounts" in
-//! cfagent.conf(5).
+//! cflegacy(5).
 //!
 //! | file | owns |
 //! |---|---|
