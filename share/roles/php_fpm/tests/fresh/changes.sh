@@ -23,6 +23,10 @@ not runuser -u daemon -- cat /etc/php/*/fpm/pool.d/site.conf
 
 rejects 'php_fpm.pools.shop.settings.memory_limit = 256' 'refused|rejected|validat' works
 rejects 'php_fpm.settings.memory_limt = "1G"' 'no setting' works
+rejects 'php_fpm.pools.shop.settings."session.gc_maxlifetime" = 86400' 'save_path of its own' works
+rejects 'php_fpm.pools.shop.settings."session.save_path" = "/root"' 'cannot write there' works
+rejects 'php_fpm.pools.shop.settings."opcache.memory_consumption" = 256' 'the pools share' works
+rejects 'php_fpm.settings."date.timezone" = "Europe/Olso"' 'unknown time zone' works
 rejects 'php_fpm.pools.shop.user = "nobody-here"' php works
 rejects 'nginx.vhosts.shop.php = "shpo"' 'no pool shpo' works
 rejects 'php_fpm.checks = ["http://shop.example.test/missing.php"]' 404 works
@@ -43,9 +47,18 @@ wait
 not grep -vxE '11|22' /tmp/answers.[12]
 [ "$(tail -n 1 /tmp/answers.1)" = 22 ]
 
-accepts 'php_fpm.extensions = ["bcmath"]'
+install -d -o daemon -m 700 /var/lib/shop-sessions
+accepts 'php_fpm.extensions = ["bcmath"]
+php_fpm.pools.shop = { max_children = 1, settings = { "session.save_path" = "/var/lib/shop-sessions", "session.gc_maxlifetime" = 60 } }'
 cp /opt/shop.1/public/show.php /opt/shop/public
 shows 'bcadd("1", "2")' 3
+shows 'ini_get("session.gc_probability")' 1
+
+# A pool with a queue is healthy.
+shows 'sleep(8)' 0 &
+sleep 1
+php-fpm-check health "$(value php_fpm.version)"
+wait $!
 
 rm /run/php/pool-shop.sock
 not php-fpm-check health "$(value php_fpm.version)"
