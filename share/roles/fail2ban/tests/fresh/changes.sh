@@ -22,6 +22,7 @@ within 10 not on_master 'ssh -n server true'
 on_master 'cfrun --from . --exit-status; ssh -n server true'
 
 rejects 'fail2ban.ban_time = 10' 'how long a ban lasts'
+rejects 'fail2ban.ignore = ["203.0.113.0/2"]' 'host bits'
 rejects 'fail2ban.jails.shhd = {}' shhd within 20 not reaches 22
 rejects 'fail2ban.jails.sshd.ports = [2222]' 'sshd listens on port 22' within 20 not reaches 22
 rejects 'fail2ban.jails.sshd.extra = "ignorecommand = /bin/false"' 'could ban the master'
