@@ -6,7 +6,7 @@ import_image() {
     install -D /usr/bin/busybox "$root/bin/busybox"
     echo "$1" | install -D -m 644 /dev/stdin "$root/www/index.html"
     mkdir "$root/data"
-    tar -c -C "$root" . | docker import -c 'CMD ["/bin/busybox", "httpd", "-f", "-h", "/www"]' -c 'STOPSIGNAL SIGKILL' - "shop:$1"
+    tar -c -C "$root" . | docker import -c 'CMD ["/bin/busybox", "httpd", "-f", "-h", "/www"]' - "shop:$1"
 }
 
 # On Debian 12, takes the program of Compose from the package of Debian 13.
@@ -36,6 +36,7 @@ services:
   web:
     image: shop:$1
     restart: always
+    stop_signal: SIGKILL
     # A host of cftest lacks some of the usual capabilities.
     cap_drop: [ALL]
     ports: ['${2-8080}:80']

@@ -35,6 +35,33 @@ rejects "docker.daemon.data-root = '/srv/docker'
 $open
 $(values 2)" 'the data is in' serves 2
 
+# A second project is built, and has a job that finishes. A crash is taken back, with the anonymous volume of a renamed service.
+# blog SERVICE SUBNET [FIELD]
+blog() {
+    echo "$open
+$(values 2)
+[docker.projects.blog]
+compose = '''
+services:
+  $1: { build: ., restart: always, stop_signal: SIGKILL, cap_drop: [ALL], volumes: [/posts], ${3-} }
+  migrate: { image: 'shop:1', cap_drop: [ALL], expose: [80], command: [/bin/busybox, 'true'] }
+networks: { default: { ipam: { config: [{ subnet: $2 }] } } }
+'''"
+}
+in_blog() { docker exec blog-web-1 /bin/busybox "$@"; }
+printf '%s\n' 'FROM shop:1' 'COPY page /page' | golden /etc/docker/projects/blog/Dockerfile
+golden /etc/docker/projects/blog/page <<<first
+accepts "$(blog web 172.29.7.0/24)"
+in_blog touch /posts/one
+golden /etc/docker/projects/blog/page <<<second
+accepts "$(blog web 172.29.8.0/24)"
+in_blog cat /page | grep -x second
+in_blog ip address | grep -F 172.29.8.
+rejects "$(blog worker 172.29.8.0/24 "command: [/bin/busybox, sh, -c, '/bin/busybox sleep 2; exit 1']")" 'is restarting' \
+    in_blog ls /posts/one
+accepts "$open
+$(values 2)"
+
 nft flush ruleset
 on_master 'cfrun --from . --exit-status'
 is_open
