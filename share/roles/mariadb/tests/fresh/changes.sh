@@ -26,7 +26,21 @@ mariadb -e 'CREATE DATABASE myXshop'
 not as shop 'DO 1' myXshop
 second_run
 
-# A new password, owner and network need no restart. The former users are locked out and listed.
+# A view keeps the account of this address alive, and an invalid one does not stop the dump.
+as shop 'CREATE VIEW valid AS SELECT * FROM orders; CREATE TABLE gone (id INT); CREATE VIEW stale AS SELECT * FROM gone; DROP TABLE gone'
+mariadb-site dump
+grep '^-- invalid view: stale' /var/backups/mariadb/my_shop.sql
+mariadb -e 'CREATE DATABASE restored'
+mariadb restored </var/backups/mariadb/my_shop.sql
+mariadb -NBe 'SHOW TABLES' restored | xargs | grep -x 'orders valid'
+accepts "$(values "owner = 'shop', readers = ['report'], from = ['$CFTEST_SUBNET']")
+databases.wiki.owner = 'www-data'"
+as shop 'SELECT * FROM valid' | grep -x 7
+second_run
+as shop 'DROP VIEW valid, stale'
+mariadb -e 'DROP DATABASE restored'
+
+# A new password and owner need no restart. The former users are locked out and listed.
 as shop 'SELECT SLEEP(600)' &>/dev/null &
 within 10 has_session shop
 pid=$(systemctl show -P MainPID mariadb)
