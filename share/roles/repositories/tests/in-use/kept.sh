@@ -6,3 +6,7 @@ rm /etc/apt/sources.list.d/vendor.list
 accepts "$(values vendor)"
 apt-get --error-on=any update
 apt-cache policy shop-agent | grep "$URL"
+
+echo "deb [signed-by=/usr/share/keyrings/vendor.asc] $URL stable main" >/etc/apt/sources.list.d/vendor.list
+not on_master 'cfrun --from . --exit-status'
+rm /etc/apt/sources.list.d/vendor.list
