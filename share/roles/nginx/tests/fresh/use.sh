@@ -24,6 +24,7 @@ rejects 'nginx.vhosts.app.name = "app.example.test:80"' 'vhosts.app.name or alia
 rejects 'nginx.vhosts.app.extra = "proxy_set_header X-Team shop;"' 'ignores proxy_set_header X-Team' serves
 
 accepts '[nginx.vhosts.api]
+    extra = "listen 8090 proxy_protocol;"
     name = "api.example.test  api2.example.test"
     proxy = "http://127.0.0.1:3001"
     headers = { host = "inner", Authorization = "", X-Url-Scheme = "$scheme" }'

@@ -12,7 +12,7 @@ sed "s/for: 4s/for: 5m/" /etc/prometheus/rules.d/site.yml >/tmp/site.yml
 promtool test rules rules.yml
 not on_master 'curl -fm 3 server:9090 || curl -fm 3 server:9093 || echo >/dev/tcp/server/9094'
 not runuser -u nobody -- cat /etc/prometheus/alertmanager.yml
-within 90 finds 'dsau_service_active{host="server", unit="nginx.service"} == 1'
+within 90 finds 'dsau_service_active{host="server.example.test", unit="nginx.service"} == 1'
 # With so short a wait, the boot itself may have caused alerts.
 systemctl start site-metrics
 within 30 not finds 'dsau_metrics_ok == 0 or node_textfile_scrape_error == 1 or dsau_service_active == 0 or ALERTS{alertname="ServiceDown"}'
