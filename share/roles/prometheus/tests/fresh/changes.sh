@@ -15,7 +15,8 @@ not runuser -u nobody -- cat /etc/prometheus/alertmanager.yml
 within 90 finds 'dsau_service_active{host="server.example.test", unit="nginx.service"} == 1'
 # With so short a wait, the boot itself may have caused alerts.
 systemctl start site-metrics
-within 30 not finds 'dsau_metrics_ok == 0 or node_textfile_scrape_error == 1 or dsau_service_active == 0 or ALERTS{alertname="ServiceDown"}'
+within 30 not finds 'dsau_metrics_ok == 0 or node_textfile_scrape_error == 1 or dsau_service_active{host!=""} == 0
+    or ALERTS{alertname="ServiceDown"}'
 sleep 5
 rm -f /var/mail/root
 
@@ -46,4 +47,4 @@ rejects '' 'parse error' finds up
 echo 'groups: [{ name: own, rules: [{ alert: Own, expr: "up == 1" }] }]' | golden /etc/prometheus/rules.d/own.yml
 accepts 'node_exporter.site_metrics = false'
 within 30 finds 'ALERTS{alertname="Own"}'
-within 30 not finds dsau_service_active
+within 30 not finds 'dsau_service_active{host!=""}'

@@ -12,12 +12,13 @@ tests:
         exp_samples: [{ labels: 'ALERTS{alertname="TargetDown",alertstate="firing",host="a"}', value: 1 }]
   - interval: 1m
     input_series:
+      - { series: 'dsau_service_active{host="a",unit="a"}', values: 0x200 }
       - { series: 'dsau_service_active{unit="a"}', values: 0x200 }
-      - { series: 'dsau_service_active{unit="b"}', values: 1x200 }
+      - { series: 'dsau_service_active{host="a",unit="b"}', values: 1x200 }
     promql_expr_test:
       - expr: ALERTS{alertname="ServiceDown",alertstate="firing"}
         eval_time: 3h
-        exp_samples: [{ labels: 'ALERTS{alertname="ServiceDown",alertstate="firing",unit="a"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="ServiceDown",alertstate="firing",host="a",unit="a"}', value: 1 }]
   - interval: 1m
     input_series:
       - { series: 'node_filesystem_avail_bytes{device="a"}', values: 5x200 }
