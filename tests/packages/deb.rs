@@ -57,6 +57,32 @@ fn versions_match_the_project() {
 }
 
 #[test]
+fn package_has_the_notices_of_the_crates() {
+    run_script(
+        r#"
+        dpkg -i /packages/dsau_*.deb
+        notices=$(grep -o '/opt/[^ ]*NOTICES' /usr/share/doc/dsau/copyright)
+        grep -q '^  rustls-webpki .*: ISC$' "$notices" || fail "a linked crate is not listed"
+        grep -q 'Copyright 2015 Brian Smith' "$notices" || fail "its copyright notice is missing"
+        ! grep -E '^  (proptest|syn) ' "$notices" || fail "a crate is listed that is not linked""#,
+    );
+}
+
+#[test]
+fn apt_replaces_the_clog_of_debian() {
+    run_script(
+        r#"
+        mkdir -p /root/clog/DEBIAN /root/clog/usr/bin
+        echo other >/root/clog/usr/bin/clog
+        printf '%s\n' 'Package: clog' 'Version: 1' 'Architecture: all' 'Maintainer: none' 'Description: none' >/root/clog/DEBIAN/control
+        dpkg-deb -b /root/clog /root/clog.deb
+        dpkg -i /root/clog.deb
+        apt-get install -y --no-install-recommends /packages/dsau_*.deb
+        same "$(readlink -f /usr/bin/clog)" /opt/dsau/bin/dsau clog"#,
+    );
+}
+
+#[test]
 fn configuration_survives_until_purge() {
     run_script(
         r#"
