@@ -11,7 +11,9 @@
 # make audit      licences, sources and duplicates of the crates, and advisories where there is a network
 # make lint-workflow   actionlint on .github/workflows
 # make install    into DESTDIR (default: this machine); PROFILE=debug installs what 'cargo build' made
-# make deb rpm depot   packages of what 'make' built, into target/packages (PROFILE=debug: of what 'cargo build' made)
+# make deb rpm depot archive   packages of what 'make' built, into target/packages (PROFILE=debug: of what 'cargo build' made)
+# make image      as root: a container image with the deb, git and ssh, into target/packages
+# make release    as root: all of these for x86-64 and arm64, with checksums, into target/dsau-VERSION; needs 'tests/setup release'
 # make bench      the benchmarks, side by side with rsync and cf-agent 3 (benches/converged_run --setup installs it)
 #
 # For the build and the packages alike (share/doc/systems.md):
@@ -23,7 +25,6 @@
 
 PROFILE ?= dist
 DESTDIR ?=
-CARGO ?= cargo
 INSTALL_PROGRAM ?= install
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 MACHINE := $(or $(CROSS),$(shell uname -m))
@@ -36,13 +37,21 @@ SYSROOT := $(abspath $(TARGET))/sysroot/$(MACHINE)
 EMULATOR := $(if $(CROSS),qemu-$(CROSS) -L $(SYSROOT))
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
+# tests/setup puts a toolchain there if that of the machine lacks the target.
+CROSS_TOOLCHAIN := $(if $(CROSS),$(wildcard $(TOOLS)/rust-$(CROSS)/bin))
+ifneq ($(CROSS_TOOLCHAIN),)
+CARGO ?= $(CROSS_TOOLCHAIN)/cargo
+export RUSTC := $(CROSS_TOOLCHAIN)/rustc
+endif
+CARGO ?= cargo
+
 # The /sbin/init.d of the manuals. Where /sbin is no link to /usr/sbin, a link is made there.
 INITD ?= /usr/sbin/init.d
 UNITDIR ?= /usr/lib/systemd/system
 ZSHDIR ?= /usr/share/zsh/vendor-completions
 
 .PHONY: dist debug check test test-all test-long test-release lint demo demo-ha lab lab-root bench install check-glibc deb rpm depot
-.PHONY: check-tools doc audit lint-workflow
+.PHONY: archive image release check-tools doc audit lint-workflow
 
 ifneq ($(filter-out 2.28 $(if $(CROSS),,system),$(GLIBC)),)
 $(error GLIBC must be 2.28 or, without CROSS, system)
@@ -147,11 +156,17 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 
 # For all formats at once, so that 'make deb rpm' does not stop after the first.
 check-tools:
-	@CROSS=$(CROSS) pkg/check-tools $(or $(filter deb rpm depot,$(MAKECMDGOALS)),deb rpm depot)
+	@CROSS=$(CROSS) pkg/check-tools $(or $(filter deb rpm depot archive image,$(MAKECMDGOALS)),deb rpm depot)
+
+# pkg/install takes this file along with the programs.
+$(BUILT)/NOTICES: Cargo.lock pkg/notices | $(BUILT)/dsau
+	CARGO='$(CARGO)' pkg/notices $(MACHINE)-unknown-linux-gnu >$@.$$$$ && mv $@.$$$$ $@ || { rm -f $@.$$$$; exit 1; }
+
+deb rpm depot archive: check-tools check-glibc $(BUILT)/NOTICES
 
 # dpkg-buildpackage needs debian/ at the top of the tree, so it works in a copy.
 SOURCES := build.rs Cargo.toml Cargo.lock Makefile README.md CHANGELOG.md LICENSE-APACHE LICENSE-MIT init man pkg share src
-deb: check-tools check-glibc
+deb:
 	rm -rf $(PACKAGES)/deb $(PACKAGES)/*.deb
 	install -d $(PACKAGES)/deb/dsau
 	cp -a $(SOURCES) $(PACKAGES)/deb/dsau
@@ -163,7 +178,7 @@ deb: check-tools check-glibc
 
 # The defaults of rpmbuild differ between distributions. These are formats that rpm 4.14 reads, also in FIPS mode.
 RPM_FORMAT := --define '_rpmformat 4' --define '_binary_payload w6.xzdio' --define '_binary_filedigest_algorithm 8'
-rpm: check-tools check-glibc
+rpm:
 	rm -rf $(PACKAGES)/rpm $(PACKAGES)/*.rpm
 	install -d $(PACKAGES)/rpm/BUILD
 	CARGO_TARGET_DIR=$(abspath $(TARGET)) rpmbuild -bb --quiet $(if $(CROSS),--target $(CROSS)) $(RPM_FORMAT) $(RPMFLAGS) \
@@ -173,7 +188,7 @@ rpm: check-tools check-glibc
 	rm -rf $(PACKAGES)/rpm
 
 # A depot for the tools of POSIX 1387.2, as a directory and as one file.
-depot: check-tools check-glibc
+depot:
 	rm -rf $(PACKAGES)/depot $(PACKAGES)/dsau-$(VERSION).depot $(PACKAGES)/dsau-$(VERSION).depot.tar
 	$(MAKE) -s install DESTDIR=$(PACKAGES)/depot/stage
 	cp -a pkg/depot/scripts $(PACKAGES)/depot/scripts
@@ -181,3 +196,17 @@ depot: check-tools check-glibc
 	pkg/depot/swpackage $(PACKAGES)/depot/dsau.psf $(PACKAGES)/dsau-$(VERSION).depot
 	pkg/depot/swverify $(PACKAGES)/depot/dsau.psf $(PACKAGES)/dsau-$(VERSION).depot
 	pkg/depot/swverify $(PACKAGES)/depot/dsau.psf $(PACKAGES)/dsau-$(VERSION).depot.tar
+
+# The programs alone: 'dsau setup' installs the rest from them.
+archive:
+	rm -rf $(PACKAGES)/archive
+	install -D -m 755 -t $(PACKAGES)/archive/dsau-$(VERSION) $(BUILT)/dsau $(BUILT)/cfservd
+	install -m 644 -t $(PACKAGES)/archive/dsau-$(VERSION) $(BUILT)/NOTICES README.md CHANGELOG.md
+	tar -czf $(PACKAGES)/dsau-$(VERSION)-linux-$(MACHINE).tar.gz --owner=0 --group=0 --sort=name -C $(PACKAGES)/archive dsau-$(VERSION)
+	rm -rf $(PACKAGES)/archive
+
+image: deb
+	pkg/image $(PACKAGES)/dsau_$(VERSION)-*.deb $(PACKAGES)/dsau-$(VERSION)-image-$(MACHINE).tar.gz
+
+release:
+	MAKE='$(MAKE)' pkg/release $(VERSION) $(TARGET)

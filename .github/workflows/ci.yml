@@ -130,9 +130,9 @@ jobs:
           name: scenarios-${{ matrix.lane }}
           path: /srv/dsau/target/scenarios/*.log
 
-  # The packages are artifacts of the run. A maintainer publishes them, so the token needs no write access.
-  packages:
-    name: make deb rpm depot
+  # The files are artifacts of the run. A maintainer publishes them, so the token needs no write access.
+  release:
+    name: make release
     if: github.event_name == 'push' && github.ref_type == 'tag'
     needs: [checks, test, test-all, scenarios]
     runs-on: ubuntu-24.04
@@ -144,12 +144,9 @@ jobs:
       - name: Compare the tag with the version
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - uses: mamba-org/setup-micromamba@v3
-      - run: .github/debian12 'tests/setup packages; make GLIBC=2.28; make deb rpm depot GLIBC=2.28'
+      - run: .github/debian12 'rustup target add aarch64-unknown-linux-gnu; tests/setup release; make release'
       - uses: actions/upload-artifact@v7
         with:
-          name: packages
+          name: dsau-${{ github.ref_name }}
           if-no-files-found: error
-          path: |
-            /srv/dsau/target/packages/*.deb
-            /srv/dsau/target/packages/*.rpm
-            /srv/dsau/target/packages/*.depot.tar
+          path: /srv/dsau/target/dsau-*/*
