@@ -17,7 +17,7 @@ make_vendor() (
     done
     apt-ftparchive packages . >dists/stable/main/binary-all/Packages
     apt-ftparchive -o APT::FTPArchive::Release::Suite=stable -o APT::FTPArchive::Release::Architectures=all \
-        release dists/stable >/tmp/Release
+        -o APT::FTPArchive::Release::Components=main release dists/stable >/tmp/Release
     gpg -q --clearsign -u vendor -o dists/stable/InRelease /tmp/Release
     echo 'Acquire::http::Proxy::localhost "DIRECT";' >/etc/apt/apt.conf.d/99vendor
     serve

@@ -6,6 +6,7 @@ has_no_source() { not grep -r "$URL" /etc/apt/sources.list.d; }
 rejects "$(values stranger)" 'NO_PUBKEY|Missing key' has_no_source
 rejects "$(values vendor shop-agnet)" 'has no package shop-agnet' has_no_source
 rejects "$(values vendor | sed s/stable/unknown/)" 'Release file|404' has_no_source
+rejects "$(values vendor; echo 'components = ["main", "contirb"]')" "component .contirb" has_no_source
 
 # One push adds the repository and installs its package. That of the system stays.
 rules 'packages: any:: shop-agent action=install'
