@@ -83,3 +83,45 @@ fn edits_of_a_file_with_a_secret_are_counted() {
         assert!(!said.contains("hand=") && !said.contains("-secret"), "{said}");
     }
 }
+
+#[test]
+fn rollback_leaves_no_copy_of_its_secrets() {
+    testkit::needs!("age");
+    // With an edit by hand, or without the earlier revision, the host takes a shortcut.
+    for (has_drift, misses_push) in [(false, false), (true, false), (false, true)] {
+        let Some((_turn, site)) = quiet_site() else { return };
+        master::secrets::enable(&site.master()).unwrap();
+        let policy = fs::read_to_string(site.path("inputs/cfagent.conf")).unwrap();
+        site.write("inputs/cfagent.conf", &policy.replace("backup=false", ""));
+        append(&site, "control: Repository = ( $(root)/repository )");
+        let host = &site.clients[0].host;
+        host.write("copy/key", "its own");
+        site.cfrun(&["--exit-status"]).success();
+        if has_drift {
+            host.write("copy/motd", "edited");
+        }
+        site.write("master_files/all/other", "");
+        let hosts: &[&str] = if misses_push { &["127.0.0.3"] } else { &[] };
+        if !has_drift {
+            site.cfrun(hosts).success();
+        }
+
+        for text in ["hidden-one", "hidden-two"] {
+            for path in ["master_files/all/key.age", "values/all/password.age"] {
+                site.write(path, "");
+                let mut age = Command::new("age");
+                age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
+                age.write_stdin(format!("{text} {path}")).assert().success();
+            }
+            site.cfrun(&["--exit-status"]).success();
+        }
+        let copies = || super::checkouts::sh(host.root.path(), "grep -rl hidden- . | sort");
+        assert!(copies().contains("/repository/") && copies().contains("/password"));
+
+        let earlier = if has_drift { "2" } else { "3" };
+        site.cfrun(&["--rollback", earlier, "--exit-status"]).success();
+        assert_eq!(copies(), "", "{has_drift} {misses_push}");
+        let key = fs::read_to_string(host.root.path().join("copy/key"));
+        assert_eq!(key.unwrap(), "its own");
+    }
+}

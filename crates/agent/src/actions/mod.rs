@@ -42,6 +42,7 @@ mod services;
 pub(crate) mod shellcommands;
 mod tidy;
 mod users;
+mod withdrawn_secrets;
 
 use crate::action::{Action, ActionTable};
 
@@ -91,7 +92,10 @@ pub static TABLE: ActionTable = ActionTable {
         users::note_sshd(run);
         roles::note_generated(run);
     },
-    unwatch: services::unwatch,
+    unwatch: |run| {
+        services::unwatch(run);
+        withdrawn_secrets::remove_copies(run);
+    },
     unsettled_services: services::unsettled,
     unhealthy_services: services::unhealthy,
     logins: &users::CONCLUSION,

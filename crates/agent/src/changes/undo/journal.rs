@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{ObjectChange, ObjectState, OldContent, Restore, Scope, Undo, UndoStore, Verdict, expand, path_of};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
-use dsau_transfer::state::{Durability, Store};
+use dsau_transfer::state::{Durability, Store, key_of};
 
 /// How long another agent may hold a journal.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -302,15 +302,7 @@ impl Journal {
     /// The paths that earlier runs have left in it.
     pub fn earlier_paths(&self) -> io::Result<BTreeSet<PathBuf>> {
         let own = self.0.state.borrow().log.as_ref().and_then(Undo::run);
-        let Some(store) = UndoStore::open(self.dir())? else {
-            return Ok(BTreeSet::new());
-        };
-        let mut paths = BTreeSet::new();
-        for run in store.runs()?.into_iter().filter(|run| Some(*run) != own) {
-            let changes = store.record(run)?.unwrap_or_default().changes;
-            paths.extend(changes.iter().map(|change| path_of(&change.path)));
-        }
-        Ok(paths)
+        UndoStore::open(self.dir())?.map_or(Ok(BTreeSet::new()), |store| store.changed_paths(own))
     }
 
     /// The paths that differ from what they were before their first change.
@@ -353,6 +345,19 @@ impl Journal {
                 .flat_map(|pattern| expand(pattern))
                 .any(|path| path.exists());
         !links_to_watched && moved_to(change).is_none()
+    }
+
+    /// The digests of the contents that its runs have left at these escaped paths.
+    pub fn digests_at(&self, paths: &BTreeSet<String>) -> BTreeSet<String> {
+        if paths.is_empty() {
+            return BTreeSet::new();
+        }
+        let logs = self.logs(&Undo::default()).unwrap_or_default();
+        logs.iter()
+            .flat_map(Restore::changes)
+            .filter(|change| !change.rights && paths.contains(&key_of(&change.path)))
+            .filter_map(|change| change.after.digest().map(String::from))
+            .collect()
     }
 
     /// The old and new paths of the directories that were renamed.

@@ -44,7 +44,7 @@ use std::rc::Rc;
 
 use bstr::{BStr, BString};
 
-use dsau_transfer::fsx::Digests;
+use dsau_transfer::fsx::{Digests, Dir, digest_of};
 use dsau_transfer::state::key_of;
 use log::OpenLog;
 use record::LogLine;
@@ -321,6 +321,14 @@ pub(crate) fn tell(report: &mut crate::reporting::report::Report<'_>, why: &str)
 
 fn hex(digest: &[u8; 32]) -> String {
     blake3::Hash::from_bytes(*digest).to_hex().to_string()
+}
+
+/// The digest of a file, in the form of the logs. `None` unless it is a regular file, and not empty.
+pub fn content_digest(dir: &Dir, name: &BStr) -> io::Result<Option<String>> {
+    match dir.look(name)? {
+        Some(meta) if meta.is_file() && meta.size() > 0 => Ok(Some(hex(&digest_of(dir.read(name)?)?))),
+        _ => Ok(None),
+    }
 }
 
 pub fn path_of(path: &BString) -> PathBuf {

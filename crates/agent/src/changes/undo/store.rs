@@ -1,12 +1,13 @@
 //! The undo logs and saved contents of all runs: the directory `undo` in the state directory, with one subdirectory for each
 //! run, named by its number. Only the owner can read it.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
+use super::content_digest;
 use super::record::{After, RunRecord};
 use dsau_transfer::fsx::{Dir, remove_tree};
 use dsau_transfer::state::Durability;
@@ -118,6 +119,16 @@ impl UndoStore {
         }
     }
 
+    /// The paths that the runs have changed, without the run `except`.
+    pub fn changed_paths(&self, except: Option<u32>) -> io::Result<BTreeSet<PathBuf>> {
+        let mut paths = BTreeSet::new();
+        for run in self.runs()?.into_iter().filter(|run| Some(*run) != except) {
+            let changes = self.record(run)?.unwrap_or_default().changes;
+            paths.extend(changes.iter().map(|change| super::path_of(&change.path)));
+        }
+        Ok(paths)
+    }
+
     /// The objects of a run that an earlier attempt to undo it has begun to restore and not finished, because it was killed.
     pub(super) fn interrupted_restores(&self, run: u32) -> io::Result<HashSet<BString>> {
         let mut interrupted = HashSet::new();
@@ -136,6 +147,20 @@ impl UndoStore {
             }
         }
         Ok(interrupted)
+    }
+
+    /// Removes the saved contents that have one of these digests. Their files can then no longer be restored.
+    pub fn remove_contents(&self, digests: &BTreeSet<String>) -> io::Result<()> {
+        for run in self.runs()? {
+            let Some(dir) = self.run(run)? else { continue };
+            for name in dir.names()? {
+                let is_content = name.iter().all(u8::is_ascii_digit);
+                if is_content && content_digest(&dir, name.as_bstr())?.is_some_and(|digest| digests.contains(&digest)) {
+                    dir.unlink(name.as_bstr())?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The bytes that all runs have saved.

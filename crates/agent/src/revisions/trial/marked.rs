@@ -189,6 +189,8 @@ impl<'g> Marked<'g> {
         let index = self.stack.leftovers.len();
         for ((generation, _), stage) in self.generations.iter().zip(&plan.stages) {
             follow_up.classes.extend(stage.sequel.classes.iter().cloned());
+            let journal = self.store.journal(generation);
+            follow_up.secrets.extend(journal.digests_at(&stage.effects.secrets));
             outcome.remains.extend(stage.sequel.remains.iter().cloned());
 
             let leftovers = Leftovers {

@@ -242,6 +242,12 @@ impl Trial {
         follow_up.is_some_and(|follow_up| follow_up.commands.contains(line))
     }
 
+    /// See [`super::stack::FollowUp::secrets`].
+    pub fn withdrawn_secrets(&self) -> BTreeSet<String> {
+        let follow_up = self.open.as_ref().and_then(|open| open.follow_up.as_ref());
+        follow_up.map(|follow_up| follow_up.secrets.clone()).unwrap_or_default()
+    }
+
     /// Whether the main phase has changed a file.
     pub fn has_changed_files(&self, undo: &Undo) -> bool {
         self.open

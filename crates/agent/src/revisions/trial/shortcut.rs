@@ -27,6 +27,7 @@ use crate::records::rewrites::Rewrites;
 use crate::services::{Watch, commit};
 use dsau_base::sys::Paths;
 use dsau_transfer::fsx::Revision;
+use dsau_transfer::state::key_of;
 
 /// What the rules of a dry run have promised.
 #[derive(Debug, Default)]
@@ -223,10 +224,17 @@ impl Shortcut {
         }
     }
 
-    /// Policy files are not reverted, because the update phase replaces them.
+    /// Policy files are not reverted, because the update phase replaces them. A secret value that it would remove is reverted all the same,
+    /// because the update phase would leave a copy in the journal.
     fn plan(&self, paths: &Paths, undo: &Undo, marked: &Marked<'_>) -> Plan {
+        let is_withdrawn_secret = |change: &NetChange| {
+            let key = key_of(&change.entry().path);
+            let mut records = marked.generations.iter().map(|(_, record)| record);
+            records.any(|record| record.effects.secrets.contains(&key))
+                && matches!(self.outcome.node(&change.path()), Ok(None))
+        };
         let parameters = Parameters {
-            only: Some(&|change| is_shown(paths, change) && !self.spares(change)),
+            only: Some(&|change| (is_shown(paths, change) || is_withdrawn_secret(change)) && !self.spares(change)),
             next: Some(&self.promised.next),
             ..Parameters::default()
         };

@@ -87,6 +87,9 @@ pub(super) struct FollowUp {
     /// What services must load again if that run executes a further command; by their keys.
     #[serde(default)]
     pub reloads: BTreeMap<String, ConfigChange>,
+    /// The digests of the files with a secret that the withdrawn revisions had installed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub secrets: BTreeSet<String>,
 }
 
 /// The name of the generation in which a revision is served. A master of version 0.3 names no generations and sends 0; the number of the
