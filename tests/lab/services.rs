@@ -108,6 +108,49 @@ fn sshd_and_nginx_survive_bad_changes() {
 }
 
 #[test]
+fn service_is_disturbed_only_by_valid_files_that_it_lacks() {
+    let Some(lab) = Lab::of(&["host:systemd"]) else { return };
+    let policy = |rule: &str| {
+        let copy = "control: actionsequence = ( copy )\ncopy: /root/golden dest=/ classdirs=true backup=false";
+        lab.write("host", "/root/p.cf", format!("{copy}\nservices: {rule}\n"));
+    };
+    let unit = |seconds: u32| {
+        let text = format!("[Service]\nExecStart=/bin/sleep {seconds}\n[Install]\nWantedBy=multi-user.target");
+        golden(&lab, "/etc/systemd/system/app.service", &text);
+    };
+    let state = || {
+        lab.ok(
+            "host",
+            "systemctl show -p MainPID -p NeedDaemonReload app; systemctl cat app",
+        )
+    };
+
+    // The service starts after the first file has changed, and before the second one.
+    policy("app");
+    unit(1000);
+    golden(&lab, "/etc/early", "one");
+    agent(&lab, "", 0, &["Started service app"]);
+    golden(&lab, "/etc/late", "one");
+    agent(&lab, "", 0, &["/etc/late"]);
+    policy("app watch=/etc/early");
+    agent(&lab, "", 0, &[]);
+    policy("app watch=/etc/late validate=\"/bin/sh -c '! grep 2000 /etc/systemd/system/app.service'\"");
+    agent(&lab, "", 0, &["Restarted service app"]);
+
+    let before = state();
+    unit(2000);
+    agent(&lab, "", 1, &["validation failed"]);
+    assert_eq!(state(), before);
+    lab.ok("host", "systemctl show -p ExecStart app | grep 'sleep 1000'");
+    unit(3000);
+    agent(&lab, "", 0, &["Restarted service app"]);
+    lab.ok(
+        "host",
+        "ps -o args= -p $(systemctl show --value -p MainPID app) | grep 3000",
+    );
+}
+
+#[test]
 fn socket_of_sshd_follows_its_ports() {
     // Does what Ubuntu's sshd-socket-generator does.
     const GENERATOR: &str = r#"#!/bin/sh

@@ -2,12 +2,14 @@
 //! the passes. `rules` reads the attributes, `queue` orders a round of services, `settle` carries out the promise of one,
 //! `report` has its messages, `finish` ends the round, and `sharing` combines the rules of a policy and its methods. `draining`
 //! finds the services with `drain=`, and undrains them at the end. `provided` records for a cluster which watched files are current.
+//! `missed` finds the changes that were made before a rule watched them.
 //!
 //! Each service has a [`Watch`]: a journal of the changes to its watched files, and a record of what earlier runs have left. A *method*
 //! is a policy that another one calls, in an agent of its own; both may have rules for the same service.
 
 mod draining;
 mod finish;
+mod missed;
 mod provided;
 mod queue;
 mod report;
@@ -405,6 +407,10 @@ fn keep_promises(
     };
     let mut watch = watch.unwrap_or_else(|| open(run, spec));
     let combined = sharing::combine(run, spec, &watch);
+    if !warns && let Err(error) = missed::owe_reload(run, spec, &mut watch) {
+        let outcome = report::state_error(run, &spec.name, &watch, &error);
+        run.effects.count(outcome);
+    }
     let has_stopped = run.effects.state.services.early_stops.contains_key(key);
     let is_due = !warns && (watch.is_pending() || has_stopped || sharing::is_contradicted(run, spec, &watch));
     if !warns {

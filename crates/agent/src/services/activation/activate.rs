@@ -128,6 +128,13 @@ impl Activation<'_> {
             }
         }
 
+        // Once systemd has read a unit file, only a restart takes it back, so new ones are validated first. They are validated again before
+        // the steps, for a validator that asks systemd. The validator of a generated unit may need the result of the generator.
+        let may_be_generated = !status.installed || status.is_generated || status.has_parts;
+        if self.has_new_unit() && self.spec.running && !may_be_generated {
+            self.validate()?;
+        }
+
         // Unit files that somebody else has changed are read only if the service needs a step anyway.
         if self.may_have_new_units(status) || (status.is_stale && !steps.is_empty()) {
             self.manager.reload_units().map_err(Failure::Status)?;

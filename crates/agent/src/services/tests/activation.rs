@@ -101,6 +101,14 @@ fn changed_unit_is_read_before_a_restart_and_after_a_stop() {
 }
 
 #[test]
+fn invalid_unit_is_not_read() {
+    let mut fake = changed_to("typo");
+    let result = run(&spec(), &mut fake, Some(ConfigChange::Unit));
+    assert!(matches!(result.failure, Some(Failure::Validate(_))));
+    assert_eq!(fake.calls, [""; 0]);
+}
+
+#[test]
 fn validator_does_not_keep_unchanged_files_from_starting() {
     let mut fake = Fake {
         loaded: None,

@@ -93,9 +93,15 @@ impl Promise<'_, '_> {
             staying: self.change_of(&staying),
             // The new files may be in effect without a reload by this agent: systemd may have read them, or the service has loaded them
             // by itself.
-            is_exposed: can_revert
-                && (self.spec.needs_daemon_reload(self.run.query.paths, &self.changed) || self.has_changed_state()),
+            is_exposed: can_revert && (self.has_read_unit() || self.has_changed_state()),
         }
+    }
+
+    /// Whether a unit file has changed, and systemd may have read it.
+    fn has_read_unit(&self) -> bool {
+        let paths = self.run.query.paths;
+        let status = || services::manager_of(self.spec, paths).status();
+        self.spec.needs_daemon_reload(paths, &self.changed) && !status().is_ok_and(|status| status.is_stale)
     }
 
     /// The changed files that have got the content which they were last given, after somebody had edited or removed them.
