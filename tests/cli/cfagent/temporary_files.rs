@@ -46,3 +46,15 @@ fn what_was_being_written_is_not_wanted_any_more() {
     assert_eq!(lab.run(&["-K"]).status, 0);
     assert_eq!(names(&lab), ["one", "two"]);
 }
+
+#[test]
+fn going_back_sweeps_the_directories_of_its_files() {
+    let lab = copied("type=checksum backup=false");
+    lab.file("src/three", "x", 0o644);
+    assert_eq!(lab.run(&["-K"]).status, 0);
+    lab.file(&format!("dst/{LEFT}"), "half", 0o600);
+    assert_eq!(lab.run(&["--undo", "2", "-n"]).status, 0);
+    assert_eq!(names(&lab), [LEFT, "one", "three", "two"]);
+    assert_eq!(lab.run(&["--undo", "2"]).status, 0);
+    assert_eq!(names(&lab), ["one", "two"]);
+}

@@ -262,11 +262,7 @@ fn an_undo_that_was_killed_in_the_middle_is_simply_done_again() {
     }
     let last = lab.run(&["--undo", "1"]);
     assert_eq!((last.status, last.err.as_str()), (0, ""), "{}", last.out);
-    let left: Vec<String> = state(&lab);
-    let strays = left.iter().filter(|line| line.contains(".dsau-new.")).count();
-    assert!(strays <= 12);
-    let left: Vec<String> = left.into_iter().filter(|line| !line.contains(".dsau-new.")).collect();
-    assert_eq!(left, before);
+    assert_eq!(state(&lab), before);
 }
 
 #[test]

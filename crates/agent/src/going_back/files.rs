@@ -11,6 +11,7 @@ use crate::changes::undo::{NetChange, ObjectState, RestoreBatch, Restored, Verdi
 use crate::records::remnant::Remnant;
 use crate::reporting::event::ChangeKind;
 use dsau_base::sys::Paths;
+use dsau_transfer::fsx::{Place, sweep};
 
 /// What becomes of an object that somebody has changed after the agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,6 +144,8 @@ impl Files {
 
     /// Restores the files, and puts the results in the place of the forecast.
     pub(super) fn restore(&mut self) {
+        self.sweep_directories();
+
         // First revert everything except the keepers of the changes that look blocked. The blocked changes are tried too, but last,
         // because the revert of others may unblock them.
         let (blocked, mut free): (Vec<_>, Vec<_>) = self.steps.drain(..).partition(|(_, fate)| fate.stays());
@@ -158,6 +161,17 @@ impl Files {
         self.steps.extend(pending);
         for (change, _) in needed_keepers {
             self.steps.push((change, Fate::Stays(Obstacle::HasOldContent)));
+        }
+    }
+
+    /// Removes the temporary files that a killed run or revert has left beside these files. No later run may write there again.
+    fn sweep_directories(&self) {
+        let mut seen = HashSet::new();
+        for location in self.steps.iter().map(|(change, _)| change.location()) {
+            if seen.insert(location.parent().map(PathBuf::from)) {
+                // An error must not hold up the way back.
+                let _ = Place::of(&location).and_then(|place| sweep(&place.dir));
+            }
         }
     }
 
