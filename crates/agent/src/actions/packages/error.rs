@@ -38,6 +38,11 @@ pub(super) enum PackageError {
     Unknown,
     #[error("version {0} not found in the package lists")]
     NoVersion(String),
+    #[error(
+        "cannot fetch the package list of the repository at {0}, which may have another version; \
+         repair or remove that repository, or set version= with cmp=eq"
+    )]
+    NoList(BString),
     #[error("installing it would remove {0}; set allowremove=true to allow this")]
     WouldRemove(String),
     #[error("this would {effect} {package}, which the rule at {pos} {demand}")]

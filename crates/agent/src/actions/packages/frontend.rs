@@ -70,6 +70,23 @@ impl Frontend {
         words(&[&[self.program()], arguments].concat())
     }
 
+    /// The file and line of a repository whose package list this host has never fetched. Only apt can tell.
+    pub fn repository_without_list(self) -> Result<Option<BString>, PackageError> {
+        if self != Frontend::Apt {
+            return Ok(None);
+        }
+
+        // The address of a repository is left out, because it may have a password.
+        let list = |options: &[&str]| {
+            let command = [APT_GET, "indextargets", "--format", "$(SOURCESENTRY)\t$(RELEASE)"];
+            capture(words(&[&command, options, &["Created-By: Packages"]].concat()))
+        };
+        let fetched = list(&[])?.lines;
+        let configured = list(&["--no-release-info"])?.lines;
+        let mut missing = configured.iter().filter(|line| !fetched.contains(line));
+        Ok(missing.find_map(|line| Some(line.split_once_str("\t")?.0.into())))
+    }
+
     /// A command that repairs what a failure complains about: the remains of an installation that was interrupted.
     pub fn remedy(self, failure: &Output) -> Option<Vec<BString>> {
         match self {
