@@ -111,6 +111,36 @@ fn rebuild_is_a_rollout_beside_the_running_release() {
 }
 
 #[test]
+fn host_that_has_missed_a_rebuild_catches_up() {
+    with_site(|case| {
+        // A service with `drain=` would keep the only host that answers from being changed.
+        case.site.write("inputs/cf.main", COLORED);
+        set(case, "COLOR=red");
+        case.release("v1", &[], "");
+        case.push(&[]);
+
+        case.site.stop(1);
+        set(case, "COLOR=blue");
+        case.cfrun(&["--rebuild", "/opt/crm"]);
+        case.steps(0);
+        case.site.write("master_files/all/srv/other", "text");
+        case.cfrun(&[]);
+        let colors = |case: &Case| HOSTS.map(|host| case.on(host, "cat /opt/crm/color"));
+        assert_eq!(colors(case), ["blue", "red"]);
+
+        case.site.start(1);
+        case.push(&[]);
+        assert_eq!(colors(case), ["blue"; 2]);
+        assert_eq!(case.steps(0), "");
+
+        case.push(&["--rollback"]);
+        assert_eq!(colors(case), ["blue"; 2]);
+        case.push(&["--rollback"]);
+        assert_eq!(colors(case), ["red"; 2]);
+    });
+}
+
+#[test]
 fn corrected_setting_replaces_the_build_of_a_stopped_rollout() {
     with_site(|case| {
         case.rules(&format!("{COLORED} migrate=\"test ! -e /srv/broken\""));

@@ -16,7 +16,7 @@ use bstr::{BString, ByteSlice};
 use serde::{Deserialize, Serialize};
 
 use crate::Master;
-use crate::history::{Contents, ObjectKind, TreeState, path_of};
+use crate::history::{Contents, ObjectKind, Rebuild, TreeState, path_of};
 use dsau_download::{Content, DownloadError, Fetched, Member};
 use dsau_policy::download::{DOWNLOAD_SUFFIX, Download, MAX_DOWNLOAD_FILE, served_path};
 use dsau_policy::role_paths::RolePath;
@@ -72,6 +72,10 @@ pub(crate) struct Arrival {
     pub tenures: BTreeMap<String, Tenure>,
     /// The members that an earlier release has brought, by their keys in the index.
     pub earlier: BTreeMap<String, i64>,
+    /// The orders to build it again, by the numbers of their pushes. Each also holds in the later revisions of its hosts, which may
+    /// have missed it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub rebuilds: BTreeMap<u64, Rebuild>,
 }
 
 /// When one path of the site has had a release.

@@ -21,7 +21,7 @@ fn other_builds<'a>(
     application.releases.iter().filter(move |(id, _)| is_other(id))
 }
 
-/// `current` is the ID that the link leads to, and `rebuild` the time of the revision's `cfrun --rebuild`. `reachable` has the
+/// `current` is the ID that the link leads to, and `rebuild` the time of the last `cfrun --rebuild`. `reachable` has the
 /// slots of the generations that a rollback can reach.
 pub fn choose(
     application: &Application,

@@ -10,7 +10,7 @@ use std::io;
 use bstr::BString;
 
 use crate::downloads::{self, DownloadStore, Index, Pinned, Tenure};
-use crate::history::TreeState;
+use crate::history::{TreeState, place_of};
 use crate::staging::Staging;
 use dsau_base::sys::clock;
 use dsau_transfer::state::key_of;
@@ -70,6 +70,21 @@ pub(super) fn record(staging: &Staging<'_>, frozen: &TreeState) -> io::Result<Su
         }
     }
     Ok(superseded)
+}
+
+/// Records the order of `cfrun --rebuild` with its releases, if the tree of this push has one.
+pub(super) fn record_rebuild(staging: &Staging<'_>, frozen: &TreeState, push: u64) -> io::Result<()> {
+    let Some(rebuild) = &frozen.rebuild else { return Ok(()) };
+    let store = DownloadStore::of(staging.master());
+    for (path, Pinned { key, .. }) in downloads_of(staging, frozen) {
+        if place_of(&path).is_some_and(|link| key_of(link) == rebuild.link)
+            && let Some(mut arrival) = store.arrival(&key)
+        {
+            arrival.rebuilds.insert(push, rebuild.clone());
+            store.set_arrival(&key, &arrival)?;
+        }
+    }
+    Ok(())
 }
 
 /// The members of `index` that the release with the key `replaced` has too, each with its time there.

@@ -181,6 +181,9 @@ impl Prepared<'_> {
             self.migrations.record(self.master).map_err(StagingError::from)?;
             self.record(entry, &frozen).map_err(StagingError::from)?
         };
+        if let Some(number) = self.number {
+            super::arrivals::record_rebuild(staging, &frozen, number).map_err(StagingError::from)?;
+        }
 
         // Plan the targets of the hosts. A dry run has no number, and counts as later than every push.
         let number = self.number.unwrap_or(u64::MAX);

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use bstr::{BStr, BString, ByteSlice};
 
+use super::stack::Target;
 use crate::Master;
 use crate::databases::{DatabaseId, Databases};
 use crate::downloads::{self, Arrival, DownloadStore, Index, Pinned, Stored};
@@ -136,8 +137,14 @@ impl Unpacked {
         Ok(unpacked)
     }
 
-    /// The label of the download at `path`, for a host that has this value of `database=`. `None` if no download is there.
-    pub fn label(&self, master: &Master, path: &BStr, database: &str) -> io::Result<Option<Label>> {
+    /// The label of the download at `path`, for a host with this target and this value of `database=`. `None` if no download is there.
+    pub(super) fn label(
+        &self,
+        master: &Master,
+        path: &BStr,
+        target: &Target,
+        database: &str,
+    ) -> io::Result<Option<Label>> {
         let (Some(label), Some(link)) = (self.labels.get(path), place_of(path)) else {
             return Ok(None);
         };
@@ -145,7 +152,14 @@ impl Unpacked {
             link: key_of(link),
             name: database.into(),
         };
+        let arrival = DownloadStore::of(master).arrival(&label.key).unwrap_or_default();
+        let rebuilds = target
+            .stack
+            .iter()
+            .filter_map(|entry| arrival.rebuilds.get(&entry.push))
+            .filter(|rebuild| rebuild.link == id.link);
         Ok(Some(Label {
+            rebuild: rebuilds.map(|rebuild| rebuild.at).fold(label.rebuild, i64::max),
             standing: Databases::read(master)?.standing(&id, &label.key),
             ..label.clone()
         }))

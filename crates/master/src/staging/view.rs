@@ -347,7 +347,10 @@ impl RevisionView {
         let master = &self.assignment.snapshot.master;
         if let (Some(database), Some(top)) = (Label::asked_by(select), listing.0.get(0))
             && !self.is_hidden(root)
-            && let Some(label) = self.tree.downloads.label(master, root, database)?
+            && let Some(label) = self
+                .tree
+                .downloads
+                .label(master, root, &self.assignment.target, database)?
         {
             let labelled = Entry {
                 target: label.encode(),

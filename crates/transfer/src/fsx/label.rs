@@ -18,7 +18,7 @@ pub struct Label {
     pub key: String,
     /// Its commit, if it comes from git.
     pub commit: Option<String>,
-    /// When `cfrun --rebuild` has made this revision, in nanoseconds since the epoch; 0 for any other revision.
+    /// When `cfrun --rebuild` has last named this release for the host, in nanoseconds since the epoch; otherwise 0.
     pub rebuild: i64,
     /// `None` if no push has given the release to the database that the client has named.
     pub standing: Option<Standing>,
