@@ -76,6 +76,25 @@ fn revision_that_refuses_the_login_is_reverted() {
 }
 
 #[test]
+fn trial_outlasts_a_shutdown() {
+    let announce = "[ ! -e /etc/gate.d/reboot ] || echo going down >/run/nologin";
+    let Some(lab) = site_with_lock_out("/etc/gate.d/reboot", "", announce) else {
+        return;
+    };
+    let push = lab.sh("master", "cfrun --exit-status client1");
+    assert!(
+        push.code == 0 && push.all().contains("stays on trial"),
+        "{}",
+        push.all()
+    );
+    assert_eq!(lab.read("client1", "/etc/motd"), "bad\n");
+
+    lab.ok("client1", &format!("rm /run/nologin; {AGENT}"));
+    lab.ok("client1", "timeout 20 cfagent --await-confirm");
+    assert_eq!(lab.read("client1", "/etc/motd"), "bad\n");
+}
+
+#[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn firewall_that_closes_ssh_is_reverted() {
     // The first rule spares the open link, and the second ends it.

@@ -147,6 +147,11 @@ pub fn settle_own_trial(paths: &Paths, host: &HostFacts, servers: &mut Servers, 
     let revision = servers.own_trial()?;
     *servers = servers_for_proof(paths, host);
     let cause = trial::settle(paths, revision, &mut || try_fetch(paths, host, servers)).err()?;
+    if matches!(cause, trial::ConfirmError::ShuttingDown) {
+        let line = format!("revision {revision} stays on trial until the next run: {cause}");
+        sink.err(format!("cfengine:{}: {line}", host.short).as_bytes());
+        return None;
+    }
 
     // The master accepts one connection, which the run after the revert needs.
     *servers = servers_for_proof(paths, host);

@@ -27,8 +27,11 @@ const POLL: Duration = Duration::from_millis(250);
 /// How long a proof waits for another run to end.
 const RUN_PATIENCE: Duration = Duration::from_secs(30);
 
-/// While one of these files exists, PAM refuses all users but root. systemd creates the first five minutes before a shutdown.
-const NOLOGIN_FILES: [&str; 2] = ["/run/nologin", "/etc/nologin"];
+/// systemd creates this file five minutes before a shutdown, and removes it at the end of the boot.
+pub(super) const SHUTDOWN_FILE: &str = "/run/nologin";
+
+/// While one of these files exists, PAM refuses all users but root.
+const NOLOGIN_FILES: [&str; 2] = [SHUTDOWN_FILE, "/etc/nologin"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfirmError {
@@ -46,6 +49,8 @@ pub enum ConfirmError {
     NoLogin(LoginError),
     #[error("route ssh: no new login while {0} exists: {1}")]
     LoginsClosed(&'static str, LoginError),
+    #[error("route ssh: no new login while {SHUTDOWN_FILE} exists")]
+    ShuttingDown,
     #[error("it can no longer fetch the policy: {0}")]
     CannotFetch(String),
     #[error("update.conf no longer fetches {}", .0.display())]
@@ -119,14 +124,19 @@ pub fn confirm(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> 
         if let Some(objection) = record.objection.clone() {
             return Err(ConfirmError::Objection(objection));
         }
-        check_route(paths, record, fetch)?;
+        check_route(paths, record, Duration::MAX, fetch)?;
         check_services(paths, record)
     })
 }
 
 /// As [`confirm`], but asks only whether a later push could reach the host.
-pub(super) fn confirm_route(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
-    keep_if(paths, wanted, |record| check_route(paths, record, fetch))
+pub(super) fn confirm_route(
+    paths: &Paths,
+    wanted: u64,
+    limit: Duration,
+    fetch: &mut dyn FnMut() -> Fetch,
+) -> Result<(), ConfirmError> {
+    keep_if(paths, wanted, |record| check_route(paths, record, limit, fetch))
 }
 
 /// Takes the lock of the agent, if it becomes free in time. A login takes long enough for a scheduled run to begin, which would then hold
@@ -137,13 +147,19 @@ pub(super) fn exclude_runs(paths: &Paths) -> Option<AgentLock> {
     wait::poll(RUN_PATIENCE, POLL, take, is_final).ok()?.ok()
 }
 
-/// Proves the path that the master will need next time. On the route ssh, that begins with a new login.
-fn check_route(paths: &Paths, record: &Record, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
+/// Proves the path that the master will need next time. On the route ssh, that begins with a new login, which may take the time of
+/// the trial, but at most `limit`.
+fn check_route(
+    paths: &Paths,
+    record: &Record,
+    limit: Duration,
+    fetch: &mut dyn FnMut() -> Fetch,
+) -> Result<(), ConfirmError> {
     let stack = Generations::of(&paths.state()).peek();
     if let Some(timeout) = stack.generations.last().and_then(|top| top.state.timeout())
         && Uplink::read(paths).is_some()
     {
-        route::request_login(paths, timeout).map_err(|error| {
+        route::request_login(paths, timeout.min(limit)).map_err(|error| {
             match NOLOGIN_FILES.iter().find(|file| paths.at(file).exists()) {
                 Some(file) => ConfirmError::LoginsClosed(file, error),
                 None => ConfirmError::NoLogin(error),

@@ -6,15 +6,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::confirm::{self, ConfirmError, Fetch};
+use super::confirm::{self, ConfirmError, Fetch, SHUTDOWN_FILE};
 use super::stack::{Generations, generation_of};
 use super::state::State;
 use crate::sources::servers::Choice;
 use dsau_base::sys::{Paths, clock};
 use dsau_transfer::fsx::Revision;
 
-/// As the default of `cfrun --confirm-timeout`.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a run waits for the new login; as the default of `cfrun --confirm-timeout`.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a trial that its run has left open waits for another run. That covers a scheduled shutdown, the boot, the pause of the master
+/// after a refused login, and the interval of the schedule.
+const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// What a run that applies its revision makes of the one that is offered. `is_pushed` means that the master has started the run.
 pub fn choose(state: &Path, offered: &Revision, is_pushed: bool) -> Choice {
@@ -47,7 +51,7 @@ pub fn present_revision(state: &Path) -> Option<Revision> {
 
 /// Ends the trial of this revision, if it is still on one. The revision is kept if the master logs in again and the host can fetch over
 /// that login; failed promises do not count, as in any push without batches. Otherwise its time is up, and [`super::await_confirmation`]
-/// reverts it.
+/// reverts it. A failure during a shutdown proves nothing, so the trial is then left to a later run.
 pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
     let _agent_lock = confirm::exclude_runs(paths);
     let generations = Generations::of(&paths.state());
@@ -61,7 +65,10 @@ pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) ->
         return Ok(());
     }
 
-    let confirmed = confirm::confirm_route(paths, revision, fetch);
+    let confirmed = confirm::confirm_route(paths, revision, LOGIN_TIMEOUT, fetch);
+    if confirmed.is_err() && paths.at(SHUTDOWN_FILE).exists() {
+        return Err(ConfirmError::ShuttingDown);
+    }
     if confirmed.is_err() {
         let mut stack = generations.open()?;
         if let Some(top) = stack.generations.last_mut().filter(|top| top.number == revision)
@@ -72,4 +79,71 @@ pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) ->
         }
     }
     confirmed
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::io::Write;
+
+    use super::super::stack::{Generation, Stack};
+    use super::super::state::Event;
+    use super::*;
+    use dsau_transfer::route::sockets::{self, Answer, read_line};
+
+    /// A host whose run has just applied revision 1.
+    fn host_on_trial(top: &Path) -> Paths {
+        let paths = Paths::under(top);
+        for dir in [
+            paths.at("/run"),
+            paths.state(),
+            sockets::relay(&paths).with_file_name(""),
+        ] {
+            fs::create_dir_all(dir).unwrap();
+        }
+        fs::write(paths.link().join("master"), "master").unwrap();
+
+        let Choice::OnTrial(revision) = choose(&paths.state(), &Revision::default(), true) else {
+            panic!("no trial")
+        };
+        let generation = Generation {
+            number: 1,
+            state: State::first(revision.confirm_timeout).after(Event::Idle(clock::milliseconds())),
+            ..Generation::default()
+        };
+        let generations = Generations::of(&paths.state());
+        let mut stack: Stack = generations.open().unwrap();
+        generations.push(&mut stack, generation).unwrap();
+        generations.save(&stack).unwrap();
+        paths
+    }
+
+    /// Returns the state that the trial has ten minutes after the master has given this answer.
+    fn state_after(paths: &Paths, answer: Answer) -> State {
+        let relay = sockets::listen(&sockets::relay(paths)).unwrap();
+        relay.set_nonblocking(false).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let (mut stream, _) = relay.accept().unwrap();
+                read_line(&mut stream).unwrap();
+                stream.write_all(answer.line().as_bytes()).unwrap();
+            });
+            let _ = settle(paths, 1, &mut Fetch::default);
+        });
+        let state = Generations::of(&paths.state()).peek().generations[0].state;
+        state.after(Event::Idle(clock::milliseconds() + 600_000))
+    }
+
+    #[test]
+    fn shutdown_leaves_the_trial_to_the_next_run() {
+        let refusal = || Answer::Refused("denied".into());
+        for (answer, end) in [(Answer::Done, State::Kept), (refusal(), State::Reverting)] {
+            let top = tempfile::tempdir().unwrap();
+            let paths = host_on_trial(top.path());
+            fs::write(paths.at(SHUTDOWN_FILE), "").unwrap();
+            assert!(state_after(&paths, refusal()).is_on_trial());
+            fs::remove_file(paths.at(SHUTDOWN_FILE)).unwrap();
+            assert_eq!(state_after(&paths, answer), end);
+        }
+    }
 }
