@@ -1,9 +1,11 @@
 //! Connects to a server: chooses its route, tries each of its addresses, and waits while it is busy.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
+use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::backoff::{backoff, jitter};
 use super::options::Options;
@@ -15,6 +17,9 @@ use crate::keys::{KeyStore, Location, NamedKey};
 use crate::route::Uplink;
 use crate::wire::KEY_NOT_ACCEPTED;
 use dsau_base::sys::Paths;
+
+/// How long an address may be silent before the other addresses of its host are tried. It ends shortly before the kernel calls again.
+const FIRST_ATTEMPT: Duration = Duration::from_millis(900);
 
 /// The addresses of a server, as the C library resolves them (nsswitch.conf, /etc/hosts).
 pub fn resolve(server: &str, port: u16) -> Result<Vec<SocketAddr>, SourceError> {
@@ -144,7 +149,8 @@ fn connect_once(server: &str, options: &Options) -> Result<Remote, SourceError> 
     Remote::open(params, socket)
 }
 
-/// Tries each address of the server once.
+/// Tries each address of the server. If its key is stored by name, its name may still lead to an address that it has left. So each address
+/// first gets [`FIRST_ATTEMPT`], and the silent ones get the rest of their time afterwards.
 fn connect_directly(
     server: &str,
     store: KeyStore,
@@ -175,7 +181,19 @@ fn connect_directly(
 
     let mut connect_error = None;
     let mut authentication_error = None;
-    for address in known.iter().copied().chain(others) {
+    let first_limit = if named.is_some() {
+        FIRST_ATTEMPT.min(options.connect)
+    } else {
+        options.connect
+    };
+    let mut untried = known
+        .iter()
+        .copied()
+        .chain(others)
+        .map(|address| (address, first_limit, true))
+        .fuse();
+    let mut silent = VecDeque::new();
+    while let Some((address, limit, is_first)) = untried.next().or_else(|| silent.pop_front()) {
         if options.ipv4_only && !address.is_ipv4() {
             continue;
         }
@@ -183,7 +201,14 @@ fn connect_directly(
         let credentials = options.credentials.load(&options.paths)?;
         // The round trip to this address has not been measured yet.
         let is_near = false;
-        match tcp::open(address, options, is_near) {
+        match tcp::open(
+            address,
+            &Options {
+                connect: limit,
+                ..options.clone()
+            },
+            is_near,
+        ) {
             Ok(tcp) => {
                 let params = ConnectParams {
                     server: server.to_string(),
@@ -204,6 +229,9 @@ fn connect_directly(
                     done => return done,
                 }
             }
+            Err(error) if error.kind() == ErrorKind::TimedOut && is_first && limit < options.connect => {
+                silent.push_back((address, options.connect - limit, false));
+            }
             Err(error) => connect_error = Some(unreachable(server, address, &error)),
         }
     }
@@ -214,4 +242,48 @@ fn connect_directly(
         .or(connect_error)
         .or(resolve_error)
         .unwrap_or_else(no_ipv4))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use nix::sys::socket::{Backlog, listen};
+
+    use super::*;
+
+    #[test]
+    fn silent_address_does_not_hold_up_the_next() {
+        // The queue of the old address is full, so the kernel drops further calls.
+        let old = TcpListener::bind("127.0.0.2:0").unwrap();
+        listen(&old, Backlog::new(0).unwrap()).unwrap();
+        let _filler = TcpStream::connect(old.local_addr().unwrap()).unwrap();
+        let port = old.local_addr().unwrap().port();
+        let new = TcpListener::bind(("127.0.0.3", port)).unwrap();
+
+        let top = tempfile::tempdir().unwrap();
+        let options = Options {
+            paths: Paths::under(top.path()),
+            port,
+            connect: Duration::from_secs(30),
+            known_addresses: vec![old.local_addr().unwrap().ip()],
+            ..Options::default()
+        };
+        let store = KeyStore::at(options.paths.ppkeys());
+        store.prepare().unwrap();
+        let named = NamedKey {
+            name: "127.0.0.3".into(),
+            key: KeyStore::create(&store.local()).unwrap().public(),
+            addresses: Vec::new(),
+        };
+        store.store_named(&named).unwrap();
+
+        let began = Instant::now();
+        std::thread::scope(|scope| {
+            scope.spawn(|| connect(&named.name, &options).is_ok());
+            new.accept().unwrap();
+            drop(old);
+            assert!(began.elapsed() < options.connect);
+        });
+    }
 }
