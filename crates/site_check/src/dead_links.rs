@@ -23,6 +23,14 @@ const SYSTEM_DIRECTORIES: [&str; 19] = [
     "sys", "tmp", "usr", "var",
 ];
 
+/// How sure the check is that a file has the flaw that it finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Suspicion {
+    Firm,
+    /// The file is a link to a path that the site has only for other hosts. The site may just replace a file of the system there.
+    Weak,
+}
+
 pub(super) struct Links<'a> {
     tree: &'a Tree,
     /// See [`crate::Former::removed`].
@@ -72,10 +80,10 @@ impl<'a> Links<'a> {
 
     /// Whether a link is suspect: it will be dead on the host, unless a rule provides its target. `name` is the path of the link below
     /// the source.
-    pub fn is_suspect(&self, source: &Source<'_>, name: &BStr, link: &Entry) -> bool {
+    pub fn suspicion(&self, source: &Source<'_>, name: &BStr, link: &Entry) -> Option<Suspicion> {
         // If the rule names the link itself (an empty `name`) or has `linktype=`, the agent copies the target or rewrites the link.
         if name.is_empty() || source.rule.attrs.get("linktype").is_some() {
-            return false;
+            return None;
         }
 
         let target = link.target.as_bstr();
@@ -83,7 +91,10 @@ impl<'a> Links<'a> {
 
         // An absolute target is suspect if it names the master's copy of a file, or a file that some class gets.
         if target.starts_with(b"/") {
-            return path_in_site(target).is_some() || self.is_golden(&on_host);
+            return match path_in_site(target) {
+                Some(_) => Some(Suspicion::Firm),
+                None => self.suspicion_of_target(&on_host),
+            };
         }
 
         // The relative link works in the site. It breaks on the host if its target loses a suffix there, or is not copied with it.
@@ -92,17 +103,20 @@ impl<'a> Links<'a> {
         if !leaves_site && self.tree.entries.contains_key(in_tree) {
             let is_renamed = in_tree.ends_with(TEMPLATE_SUFFIX) || in_tree.ends_with(ENCRYPTED);
             let (_, leaves_source) = follow(name.as_path(), target);
-            return is_renamed || leaves_source;
+            return (is_renamed || leaves_source).then_some(Suspicion::Firm);
         }
 
         // The link leads nowhere in the site, so it may mean a file of the system. It is suspect if it climbs above `/` and ends outside
         // the usual directories, or if it names a file that some class gets.
         let is_of_system = |top: &&str| on_host.starts_with(Path::new("/").join(top));
-        (passes_root && !SYSTEM_DIRECTORIES.iter().any(is_of_system)) || self.is_golden(&on_host)
+        if passes_root && !SYSTEM_DIRECTORIES.iter().any(is_of_system) {
+            return Some(Suspicion::Firm);
+        }
+        self.suspicion_of_target(&on_host)
     }
 
-    /// Whether some class has a file at this path of a host, or had one before this push.
-    fn is_golden(&self, path: &Path) -> bool {
+    /// A path of a host is suspect if this push removes a golden file there, or if some class has one.
+    fn suspicion_of_target(&self, path: &Path) -> Option<Suspicion> {
         let path_on_host = |(path, _)| {
             let file = GoldenFile {
                 path,
@@ -113,12 +127,11 @@ impl<'a> Links<'a> {
         };
         let files = self.tree.golden_files().filter(|(.., entry)| entry.kind != Kind::Dir);
         let path = path.as_os_str().as_encoded_bytes().as_bstr();
-        self.removed.contains(path)
-            || (path != "/"
-                && self
-                    .golden
-                    .get_or_init(|| files.map(path_on_host).collect())
-                    .contains(path))
+        if self.removed.contains(path) {
+            return Some(Suspicion::Firm);
+        }
+        let golden = self.golden.get_or_init(|| files.map(path_on_host).collect());
+        (path != "/" && golden.contains(path)).then_some(Suspicion::Weak)
     }
 }
 

@@ -2,13 +2,13 @@
 //! already, so a finding is an error only in the push that introduces it.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
 use crate::Site;
-use crate::dead_links::{Links, target_on_host};
+use crate::dead_links::{Links, Suspicion, target_on_host};
 use crate::host::{Host, Source};
 use crate::output::{Installed, Templates};
 use crate::purpose::Former;
@@ -37,9 +37,9 @@ impl Site {
     pub(super) fn unusable_files(&self, former: Option<Former<'_>>) -> Vec<(Finding, &[String])> {
         let no_paths = BTreeSet::new();
         let mut found = self.find_unusable(former.map_or(&no_paths, |former| former.removed));
-        found.retain(|(finding, _)| !self.allows(finding.check, &finding.what.pos));
+        found.retain(|(finding, ..)| !self.allows(finding.check, &finding.what.pos));
 
-        // A finding becomes an error if one of the former revisions does not have it.
+        // A firm finding becomes an error if one of the former revisions does not have it.
         if let Some(former) = former
             && self.outline.site_rules().refuses_likely_mistakes
             && !found.is_empty()
@@ -50,19 +50,21 @@ impl Site {
                 let known: HashSet<_> = site
                     .iter()
                     .flat_map(|site| site.find_unusable(&no_paths))
-                    .map(|(finding, _)| key(&finding))
+                    .map(|(finding, ..)| key(&finding))
                     .collect();
-                for (finding, _) in found.iter_mut().filter(|(finding, _)| !known.contains(&key(finding))) {
-                    finding.severity = Severity::Error;
+                for (finding, suspicion, _) in &mut found {
+                    if *suspicion == Suspicion::Firm && !known.contains(&key(finding)) {
+                        finding.severity = Severity::Error;
+                    }
                 }
             });
         }
-        found
+        found.into_iter().map(|(finding, _, hosts)| (finding, hosts)).collect()
     }
 
     /// Finds the unusable files in two steps. A cheap look at each source picks the suspects: files that may have a finding. Only a host
     /// with suspects then has its files installed and judged, which most sites never need. For `removed`, see [`Former::removed`].
-    fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, &[String])> {
+    fn find_unusable(&self, removed: &BTreeSet<BString>) -> Vec<(Finding, Suspicion, &[String])> {
         // Whether a link is suspect depends on its source. Most sites have neither links nor suspect files, and so need no host.
         let may_be_suspect = |entry: &Entry| entry.kind == Kind::Link || self.is_suspect_file(entry);
         if !self.tree.entries.values().any(may_be_suspect) {
@@ -74,7 +76,7 @@ impl Site {
         let mut found = Vec::new();
         for (host, names) in self.representatives().zip(self.kinds()) {
             let Ok(prepared) = host.prepare() else { continue };
-            let mut suspects = HashSet::<&BStr>::new();
+            let mut suspects = HashMap::<&BStr, Suspicion>::new();
             for source in host.sources(&prepared) {
                 let key = (source.rule.pos.clone(), source.path.clone(), source.destination.clone());
                 let of_source = by_source.entry(key).or_insert_with(|| self.suspects(&source, &links));
@@ -85,7 +87,7 @@ impl Site {
                 found.extend(
                     host.unusable_among(&suspects)
                         .into_iter()
-                        .map(|finding| (finding, names.as_slice())),
+                        .map(|(finding, suspicion)| (finding, suspicion, names.as_slice())),
                 );
             }
         }
@@ -113,11 +115,11 @@ impl Site {
     }
 
     /// The files of a source that may have a finding.
-    fn suspects(&self, source: &Source<'_>, links: &Links<'_>) -> Vec<&BStr> {
+    fn suspects(&self, source: &Source<'_>, links: &Links<'_>) -> Vec<(&BStr, Suspicion)> {
         let tree = &self.tree;
-        let is_suspect = |(name, entry): &(&BStr, &Entry)| match entry.kind {
-            Kind::Link => links.is_suspect(source, name, entry),
-            _ => self.is_suspect_file(entry),
+        let suspicion = |name: &BStr, entry: &Entry| match entry.kind {
+            Kind::Link => links.suspicion(source, name, entry),
+            _ => self.is_suspect_file(entry).then_some(Suspicion::Firm),
         };
 
         // Look at the source itself, which has an empty name, and at everything below it.
@@ -127,25 +129,28 @@ impl Site {
             .map(|entry| (BStr::new(""), entry))
             .into_iter()
             .chain(below)
-            .filter(is_suspect)
-            .map(|(_, entry)| entry.path.as_bstr())
+            .filter_map(|(name, entry)| Some((entry.path.as_bstr(), suspicion(name, entry)?)))
             .collect()
     }
 }
 
 impl Host<'_> {
-    fn unusable_among(&self, suspects: &HashSet<&BStr>) -> Vec<Finding> {
+    fn unusable_among(&self, suspects: &HashMap<&BStr, Suspicion>) -> Vec<(Finding, Suspicion)> {
         let tree = &self.site.tree;
         let provided = LazyCell::new(|| self.provided_paths());
         let possible_rules = LazyCell::new(|| self.possible_file_rules());
         let closed_directories = LazyCell::new(|| self.closed_directories());
         let judge = |(destination, file): (PathBuf, Installed)| {
+            let suspicion = *suspects.get(file.path.as_bstr())?;
             let (check, message) = if file.entry.kind == Kind::Link {
                 let target = target_on_host(&destination, file.entry.target.as_bstr());
                 if provided.has(&target) {
                     return None;
                 }
-                let message = format!("the link leads to {}, which no rule puts on the host", target.display());
+                let mut message = format!("the link leads to {}, which no rule puts on the host", target.display());
+                if suspicion == Suspicion::Weak {
+                    message += "; the link is dead unless the system has it";
+                }
                 ("dead-link", message)
             } else {
                 let text = file
@@ -168,9 +173,12 @@ impl Host<'_> {
                     found => found?,
                 }
             };
-            Some(Finding::warning(check, &tree.pos(&file.path, 1), message, None))
+            Some((
+                Finding::warning(check, &tree.pos(&file.path, 1), message, None),
+                suspicion,
+            ))
         };
-        let installed = self.installed(&|path| suspects.contains(path), Templates::Rendered);
+        let installed = self.installed(&|path| suspects.contains_key(path), Templates::Rendered);
         installed.into_iter().filter_map(judge).collect()
     }
 

@@ -19,7 +19,6 @@ const FLAWS: &[(&str, &str)] = &[
     ("interpreter-line", r"printf '#!/bin/sh\r\necho {{host}}\r\n' >all/etc/run.cftemplate"),
     ("interpreter-line", r"printf '\357\273\277#!/bin/sh\n' >../run; rule 'copy: $(top)/run dest=/run server=master'"),
     ("dead-link", "ln -s ../../web/etc/ca.pem db/etc/ca.pem"),
-    ("dead-link", "ln -s /etc/ca.pem db/etc/link"),
     ("dead-link", "ln -s ../../../../shared/ca.pem db/etc/link"),
     ("dead-link", "ln -s $PWD/web/etc/ca.pem web/etc/link"),
     ("dead-link", "echo >all/etc/a.cftemplate; ln -s a.cftemplate all/etc/link"),
@@ -130,6 +129,18 @@ fn harmless_content_has_no_finding() {
             .append_context("script", *script)
             .success()
             .stderr("cfrun: no errors for 2 hosts\n");
+    }
+}
+
+#[test]
+fn link_that_may_lead_to_a_system_file_stops_no_push() {
+    let site = site(STRICT);
+    for script in ["ln -s /etc/ca.pem db/etc/link", "ln -s ca.pem db/etc/link"] {
+        start_afresh(&site, script);
+        site.cfrun(&["--check", site.path("").to_str().unwrap(), "--as-push"])
+            .append_context("script", script)
+            .success()
+            .stderr(contains("unless the system has it [dead-link]"));
     }
 }
 
