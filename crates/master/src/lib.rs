@@ -39,3 +39,4 @@ mod testing;
 
 pub use lock::PushLock;
 pub use records::{Master, NotMaster};
+pub use registry::UnlistedKey;

@@ -9,6 +9,7 @@
 //! | `names` | the classes that follow from names and addresses |
 //! | `access` | the directories that a host is served |
 //! | `own_host` | which host is this master |
+//! | `unlisted` | the keys of deleted and renamed lines |
 
 pub(crate) mod access;
 mod aliases;
@@ -17,6 +18,7 @@ pub(crate) mod names;
 mod own_host;
 #[cfg(test)]
 mod tests;
+mod unlisted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -31,6 +33,7 @@ use dsau_base::hosts::CfrunHosts;
 use dsau_base::sys::Paths;
 use dsau_base::text::{FileError, normalized_host_name};
 use keys::Observed;
+pub use unlisted::UnlistedKey;
 
 /// The directories of `master_files` from which the shipped examples copy single files and trees.
 pub(crate) const MACHINE_DIRECTORIES: [&str; 3] = ["etc", "home", "opt"];
@@ -194,6 +197,12 @@ impl Registry {
             self.identities.insert(name.clone(), record);
         }
         new_hosts
+    }
+
+    /// The record of a host, or the last one of a host that was taken out of `cfrun.hosts`.
+    pub(crate) fn last_record(&self, name: &str) -> Option<&Record> {
+        let former = || self.former.iter().find(|host| host.name == name).map(|host| &host.last);
+        self.identities.get(name).or_else(former)
     }
 
     /// Whether a host was taken out of `cfrun.hosts`, and has not come back.

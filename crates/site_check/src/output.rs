@@ -291,6 +291,35 @@ impl Site {
         closed
     }
 
+    /// For each of the hosts `new`, the golden files that it would make readable by every user, although they are private on all other
+    /// hosts that get them. Hosts without such a file are left out.
+    pub fn exposed_on(&self, new: &[String]) -> BTreeMap<String, Vec<BString>> {
+        let entries = &self.tree.entries;
+        let is_file = |path: &BStr| entries.get(path).is_some_and(|entry| entry.kind == Kind::File);
+        let mut is_private = BTreeMap::<BString, bool>::new();
+        for names in self.kinds() {
+            let Some(name) = names.iter().find(|name| !new.contains(name)) else {
+                continue;
+            };
+            let is_undecided = |path: &BStr| is_private.get(path) != Some(&false) && is_file(path);
+            for (_, file) in Host::shared(self, name).installed(&is_undecided, Templates::Named) {
+                *is_private.entry(file.path.clone()).or_insert(true) &= !file.is_readable();
+            }
+        }
+
+        // Only a rendering shows that a template has a secret, which makes it private.
+        let wanted = |path: &BStr| is_private.get(path) == Some(&true);
+        let mut exposed = BTreeMap::<String, Vec<BString>>::new();
+        for name in new {
+            for (_, file) in Host::shared(self, name).installed(&wanted, Templates::Rendered) {
+                if file.is_certain && file.is_readable() {
+                    exposed.entry(name.clone()).or_default().push(file.path);
+                }
+            }
+        }
+        exposed
+    }
+
     /// For each golden file that `wanted` selects and that some host gets: whether any host makes it readable by every user.
     /// `knows_values` says for the name of a host whether its agent supports values.
     pub fn readable(

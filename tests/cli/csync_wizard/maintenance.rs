@@ -1,7 +1,8 @@
 //! What comes after the first configuration: going back to a backup, looking at the clients, trying again.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
 use dsau::diag::Exit;
 use dsau::master::{Master, staging};
@@ -254,6 +255,130 @@ fn address_means_its_client_or_is_refused() {
 
     rename("10.0.0.2", "10.0.0.3").unwrap();
     assert!(add("c2").contains("--rename 10.0.0.3 c2.example.com"));
+}
+
+/// A master with the clients `c1` and `c2`.
+fn two_clients(is_roaming: bool) -> WizardSite {
+    let site = WizardSite::new(&["m", "c1", "c2", "far"]);
+    site.menu("\n1\ny\nc1\nc2\n\n\n\n9\n");
+    let (exit, screen) = site.silent(|wizard| wizard.switch_examples(&["roaming".into()], is_roaming));
+    assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+    site
+}
+
+fn edit_hosts(site: &WizardSite, old: &str, new: &str) {
+    let file = site.paths().master().join("inputs/cfrun.hosts");
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
+}
+
+/// The files of the keys that the master trusts, with their contents.
+fn trusted_keys(site: &WizardSite) -> BTreeMap<String, String> {
+    let files = fs::read_dir(site.paths().ppkeys()).unwrap().flatten();
+    files
+        .map(|file| {
+            (
+                file.file_name().into_string().unwrap(),
+                fs::read_to_string(file.path()).unwrap(),
+            )
+        })
+        .collect()
+}
+
+#[test]
+fn host_whose_line_is_gone_can_be_removed() {
+    for is_roaming in [true, false] {
+        let site = two_clients(is_roaming);
+        let remove = |name: &str| site.silent(|wizard| wizard.remove_clients(&[name.into()]));
+        let key = site.read("c2", "var/opt/dsau/cfengine/ppkeys/localhost.pub");
+        edit_hosts(&site, "c2.example.com", "");
+
+        let (exit, screen) = remove("c2");
+        assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+        assert!(!trusted_keys(&site).values().any(|text| text.contains(&key)));
+        assert!(site.runs("c1") && !site.runs("c2"));
+        // The last two names have the addresses of c1 and of the master.
+        for name in ["c2", "twin", "mirror"] {
+            assert!(matches!(remove(name).0, Err(WizardError::NotClient(_))), "{name}");
+        }
+    }
+}
+
+#[test]
+fn old_name_of_an_edited_line_is_not_removed() {
+    let site = two_clients(true);
+    let keys = trusted_keys(&site);
+    edit_hosts(&site, "c1.example.com", "twin.example.com");
+    let (exit, _) = site.silent(|wizard| wizard.remove_clients(&["c1".into()]));
+    assert!(exit.unwrap_err().to_string().contains("twin.example.com"));
+    assert_eq!(trusted_keys(&site), keys);
+    assert!(site.runs("c1"));
+}
+
+#[test]
+fn undo_takes_back_a_rename() {
+    for is_roaming in [true, false] {
+        let site = two_clients(is_roaming);
+        let state = || (site.state(), trusted_keys(&site));
+        // The wizard's next write also brings the local copy of cfrun.hosts up to date.
+        assert_eq!(site.replay(&adding(&["c2"])).0.unwrap(), Exit::Done);
+        let before = state();
+        site.silent(|wizard| wizard.rename("c1", "twin")).0.unwrap();
+        let renamed = state();
+
+        for expected in [before, renamed] {
+            let (exit, screen) = site.silent(|wizard| wizard.undo(None));
+            assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+            assert_eq!(state(), expected, "{screen}");
+            assert!(site.runs("c1") && site.runs("c2"), "{screen}");
+            assert!(!screen.contains("managed"), "{screen}");
+        }
+    }
+}
+
+#[test]
+fn client_that_would_expose_a_file_is_refused() {
+    for is_staged in [true, false] {
+        let site = two_clients(true);
+        let tree = site.paths().master();
+        let set_class = |class: &str| {
+            let policy = format!(
+                "control: actionsequence = ( copy files ) classes: web = ( c1 c2 )
+                 copy: /var/opt/dsau/cfengine_master/master_files dest=/ server=m classdirs=true
+                 files: {class}:: /etc/token mode=600 action=fixall\n"
+            );
+            fs::write(tree.join("inputs/cfagent.conf"), policy).unwrap();
+            if is_staged {
+                staging::disable(&Master::single(&site.paths())).unwrap();
+                enable(&site, "staging").unwrap();
+            }
+        };
+        fs::create_dir_all(tree.join("master_files/all/etc")).unwrap();
+        fs::write(tree.join("master_files/all/etc/token"), "secret").unwrap();
+        fs::set_permissions(
+            tree.join("master_files/all/etc/token"),
+            fs::Permissions::from_mode(0o644),
+        )
+        .unwrap();
+        set_class("web");
+
+        let (exit, screen) = site.replay(&adding(&["far"]));
+        assert_eq!(exit.unwrap(), Exit::Failed, "{screen}");
+        assert!(screen.contains("master_files/all/etc/token"), "{screen}");
+        assert!(!site.exists("far", "var/opt/dsau/cfengine/inputs/update.conf"));
+        assert!(!site.exists("m", "var/opt/dsau/cfengine/ppkeys/root-10.0.0.4.pub"));
+
+        let (exit, screen) = site.silent(|wizard| {
+            wizard.options.no_run = true;
+            wizard.replay(&adding(&["far"]))
+        });
+        assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+        assert!(screen.contains("master_files/all/etc/token"), "{screen}");
+        site.silent(|wizard| wizard.remove_clients(&["far".into()])).0.unwrap();
+
+        set_class("any");
+        let (exit, screen) = site.replay(&adding(&["far"]));
+        assert_eq!(exit.unwrap(), Exit::Done, "{screen}");
+    }
 }
 
 #[test]

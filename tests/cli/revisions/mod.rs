@@ -79,6 +79,27 @@ fn hosts_get_what_was_pushed_to_them() {
 }
 
 #[test]
+fn rerun_is_in_the_history() {
+    let site = Site::staged(2);
+    site.push("two", &[]);
+    site.cfrun(&["--no-freeze", "--preview"]).success();
+    assert!(!site.history(&[]).contains("rerun"));
+
+    site.cfrun(&["--no-freeze", "127.0.0.2", "--", "-D", "now"]).success();
+    let history = site.history(&[]);
+    assert_eq!(history.lines().count(), 2, "{history}");
+    assert!(history.lines().last().unwrap().contains("; last rerun "), "{history}");
+    let details = site.history(&["2"]);
+    assert!(
+        details.contains(" on 127.0.0.2, with -D now; 1 host: 1 done"),
+        "{details}"
+    );
+    assert!(site.history(&["--json"]).contains(r#""hosts":"127.0.0.2""#));
+    site.cfrun(&["--rollback"]).success();
+    assert_eq!(site.motds(), ["one", "one"]);
+}
+
+#[test]
 fn run_keeps_its_revision_over_a_reconnect() {
     let mut site = Site::staged(1);
     let mut running = site.connect(0);

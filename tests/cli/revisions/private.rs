@@ -148,6 +148,19 @@ fn directory_stays_private_when_its_owner_is_removed() {
 }
 
 #[test]
+fn push_names_the_key_of_a_deleted_line() {
+    for site in [Site::staged(2), Site::live(2, "")] {
+        site.cfrun(&[]).success();
+        unlist_from(&site, "127.0.0.3");
+        site.cfrun(&[])
+            .success()
+            .stderr(contains("csync_wizard --remove 127.0.0.3"));
+        let again = site.cfrun(&[]).success();
+        assert!(!String::from_utf8_lossy(&again.get_output().stderr).contains("--remove"));
+    }
+}
+
+#[test]
 fn push_warns_when_a_private_file_is_exposed() {
     let site = Site::staged(1);
     for (dir, text) in [("web", SECRET), ("etc", "e"), ("debian", "d"), ("crond", "c")] {

@@ -31,6 +31,8 @@ const MAX_BYTES: u64 = 1 << 30;
 pub(crate) const MAX_PATHS: usize = 50;
 /// Bytes of the names of the hosts of one move.
 const MAX_HOST_LIST: usize = 4000;
+/// Reruns that an entry keeps.
+const MAX_RERUNS: usize = 20;
 /// Pushes beyond [`MAX_PUSHES`] that are dropped together.
 const PRUNE_STEP: usize = 20;
 /// The newest pushes, which stay even if they changed nothing.
@@ -94,6 +96,46 @@ pub struct Push {
     pub stopped: bool,
     /// With staging: only some hosts got it.
     pub partial: bool,
+    /// With staging: the last calls between this push and the next that have pushed nothing, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reruns: Vec<Rerun>,
+}
+
+/// A call that has had hosts run the revisions that they have. It gets no entry of its own, because the last entry names the newest
+/// revision.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rerun {
+    /// In seconds since the epoch.
+    pub at: i64,
+    pub user: String,
+    /// As [`HostMove::hosts`].
+    pub hosts: String,
+    pub defines: Vec<String>,
+    pub outcome: Outcome,
+}
+
+impl Rerun {
+    /// `entry` says who calls these hosts, and when.
+    pub(crate) fn of(entry: Push, hosts: &[&str], defines: &[String]) -> Rerun {
+        let hosts: Vec<_> = hosts.iter().filter_map(|name| Host::named(name).ok()).collect();
+        Rerun {
+            at: entry.at,
+            user: entry.user,
+            hosts: host_list(&hosts),
+            defines: defines.to_vec(),
+            outcome: Outcome::Unfinished,
+        }
+    }
+}
+
+/// Folds hosts, and cuts the list off after [`MAX_HOST_LIST`] bytes.
+fn host_list(hosts: &[Host]) -> String {
+    let list = hosts::fold(hosts);
+    if list.len() > MAX_HOST_LIST {
+        return list.chars().take(MAX_HOST_LIST).chain(['…']).collect();
+    }
+    list
 }
 
 /// Hosts that went from one revision to another.
@@ -114,10 +156,7 @@ impl HostMove {
             groups.entry((from, to)).or_default().extend(Host::named(name).ok());
         }
         let of_group = |((from, to), hosts): (_, Vec<Host>)| {
-            let mut hosts = hosts::fold(&hosts);
-            if hosts.len() > MAX_HOST_LIST {
-                hosts = hosts.chars().take(MAX_HOST_LIST).chain(['…']).collect();
-            }
+            let hosts = host_list(&hosts);
             HostMove { hosts, from, to }
         };
         groups.into_iter().map(of_group).collect()
@@ -296,6 +335,17 @@ impl PushLog {
         self.amend(number, |push| {
             push.outcome = Outcome::Finished(summary.into());
             push.stopped = stopped;
+        })
+    }
+
+    /// Adds a rerun to the last entry, or gives it its outcome if it is there already.
+    pub(crate) fn record_rerun(&self, rerun: &Rerun) -> io::Result<()> {
+        self.store.update(LOG, |log: &mut Pushes| {
+            if let Some(Push { reruns, .. }) = log.pushes.last_mut() {
+                reruns.pop_if(|last| last.outcome == Outcome::Unfinished && last.at == rerun.at);
+                reruns.push(rerun.clone());
+                reruns.drain(..reruns.len().saturating_sub(MAX_RERUNS));
+            }
         })
     }
 

@@ -51,7 +51,7 @@ pub(crate) use tree::{
 };
 
 pub use content::Retention;
-pub use log::{HostMove, Push, PushLog};
+pub use log::{HostMove, Push, PushLog, Rerun};
 pub use outcome::Outcome;
 pub use paths::PathChange;
 pub(crate) use snapshot::Snapshot;

@@ -58,10 +58,10 @@ use bstr::BString;
 use crate::calls::{CallResult, Connector, Run};
 use crate::checkout::{Gap, GitError};
 use crate::downloads::DownloadStore;
-use crate::history::{Mark, Push, TreeState};
+use crate::history::{Mark, Outcome, Push, Rerun, TreeState};
 use crate::rollout::{Batches, DrainLimit, Event, LostHosts, Migrations, Rollout, RolloutError, Stopped};
 use crate::staging::{Departures, NewHosts, Plan, Review, RollbackError, Staging, StagingError, StoppedChange};
-use crate::{Master, PushLock};
+use crate::{Master, PushLock, UnlistedKey};
 pub use command_secrets::MissingSecret;
 use dsau_base::sys::memory::release_free_heap;
 use dsau_download::Progress;
@@ -71,7 +71,7 @@ use dsau_site_check::SiteFinding;
 use dsau_transfer::fsx::Revision;
 pub use old_agents::Lack;
 use replaced::Replaced;
-pub use site::{SiteError, check_site};
+pub use site::{SiteError, check_site, exposed_on_new_hosts};
 pub use source::{Origin, Source};
 pub use source_error::SourceError;
 pub use upload::{Offer, Uploader};
@@ -255,6 +255,8 @@ pub enum Notice<'a> {
     /// The push goes on without the new text of a secret that none of its hosts gets.
     MissingSecret(&'a MissingSecret),
     NewHosts(&'a NewHosts),
+    /// The line of a host is gone, and its key is not.
+    Unlisted(&'a UnlistedKey),
     /// A push without batches becomes a rollout, because it has a migration.
     Migrates,
     /// A push without batches may drain these hosts at the same time.
@@ -325,6 +327,8 @@ pub struct Prepared<'a> {
     plan: Option<Plan>,
     /// The number in the history.
     number: Option<u64>,
+    /// With staging, a call that pushes nothing is in the history as this.
+    rerun: Option<Rerun>,
     /// In a dry run: marks the state of the content store before the run. What is stored later is removed again when this value is dropped.
     contents: Option<Mark>,
     /// The rules of the pushed tree, or for a rollback those of the newest revision.
@@ -364,6 +368,7 @@ impl<'a> Prepared<'a> {
             staging: None,
             plan: None,
             number: None,
+            rerun: None,
             contents: None,
             rules: SiteRules::default(),
             is_repeatable: false,
@@ -375,6 +380,11 @@ impl<'a> Prepared<'a> {
 
         if request.kind == Kind::Push && *source.origin() == Origin::WorkingTree && !source.gaps().is_empty() {
             operator.tell(Notice::Incomplete(source.gaps()));
+        }
+
+        let registry = staging.as_ref().map(|staging| &staging.targets().registry);
+        for key in UnlistedKey::since_last_push(master, registry) {
+            operator.tell(Notice::Unlisted(&key));
         }
 
         let Some(mut staging) = staging else {
@@ -565,6 +575,11 @@ impl<'a> Prepared<'a> {
 
     /// Records the outcome, and drops what the history no longer needs.
     pub fn conclude(&mut self, outcome: &str, is_stopped: bool, has_failures: bool) -> Result<(), StagingError> {
+        if let Some(rerun) = self.rerun.take() {
+            let outcome = Outcome::Finished(outcome.into());
+            self.record_rerun(Rerun { outcome, ..rerun });
+        }
+
         let Some(number) = self.number else { return Ok(()) };
         let is_unfinished = is_stopped || (has_failures && self.is_repeatable);
         let ended = if is_unfinished { Ok(()) } else { self.end_rollback() };
@@ -593,6 +608,12 @@ impl<'a> Prepared<'a> {
             operator.tell(Notice::NoCommit(error));
         }
         entry
+    }
+
+    /// An error is ignored: with a full disk, hosts can still run the revisions that they have, and the system log has the call.
+    fn record_rerun(&mut self, rerun: Rerun) {
+        let _ = self.master.push_log().and_then(|log| log.record_rerun(&rerun));
+        self.rerun = Some(rerun);
     }
 
     /// Adds this push of a frozen tree to the history; returns its revision.

@@ -1,7 +1,7 @@
 //! The check of a site before it is pushed; otherwise every client would report the same errors. `site_check` finds them.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,8 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{Notice, Operator, PushError, Replaced, Request, Source, old_agents};
 use crate::fleet::NewestReports;
+use crate::history::Snapshot;
+use crate::staging::{StagingError, Targets};
 use crate::{Master, staging};
 use dsau_policy::Severity;
 use dsau_site_check::{Former, Purpose, Site, SiteFinding, Visitor};
@@ -45,6 +47,35 @@ pub fn check_site(
     let mut findings = site.findings(purpose);
     findings.retain(|problem| problem.finding.severity != Severity::Note);
     Ok((site, findings))
+}
+
+/// For each of the `new` hosts, the golden files that it would make readable by every user, although they are private on all other
+/// `hosts`. With staging, a new host must be registered already, and is judged by its own revision.
+pub fn exposed_on_new_hosts(
+    master: &Master,
+    hosts: &[String],
+    new: &[String],
+) -> Result<BTreeMap<String, Vec<BString>>, StagingError> {
+    let Some(targets) = Targets::read(master)? else {
+        return Ok(Site::read(master.tree(), hosts.to_vec())?.exposed_on(new));
+    };
+
+    // A host that waits for a push has an empty revision. No host has the empty name, so that stands for the default one.
+    let revision_of = |host: &str| {
+        targets
+            .revision_of(if targets.is_waiting(host) { "" } else { host })
+            .number
+    };
+    let mut exposed = BTreeMap::new();
+    for number in BTreeSet::from_iter(new.iter().map(|host| revision_of(host))) {
+        let tree = master.push_log()?.tree(number)?;
+        let tree = tree.ok_or_else(|| io::Error::other(format!("the tree of revision {number} is lost")))?;
+        let mut snapshot = Snapshot::empty(master.records())?;
+        snapshot.update(tree, Some(&master.contents()))?;
+        let found = Site::read(snapshot.dir(), hosts.to_vec())?.exposed_on(new);
+        exposed.extend(found.into_iter().filter(|(host, _)| revision_of(host) == number));
+    }
+    Ok(exposed)
 }
 
 /// How the site of a push has passed.

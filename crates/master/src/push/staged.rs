@@ -7,7 +7,7 @@ use super::deployed::Deployed;
 use super::site::Checked;
 use super::{Doubt, Kind, Notice, Operator, Origin, Pace, Prepared, PushError, Request, Source, SourceError};
 use crate::fleet::NewestReports;
-use crate::history::{HostMove, MEMBERS, Push, Rebuild, TreeState};
+use crate::history::{HostMove, MEMBERS, Push, Rebuild, Rerun, TreeState};
 use crate::rollout::Migrations;
 use crate::staging::{Plan, PrivateFiles, Staging, StagingError, StopCause};
 use dsau_base::sys::clock;
@@ -99,6 +99,9 @@ impl Prepared<'_> {
                 && let Err(error) = staging.save()
             {
                 operator.tell(Notice::Trouble(&error));
+            }
+            if request.pace != Pace::Preview && !request.hosts.is_empty() {
+                self.record_rerun(Rerun::of(self.lock.entry(), request.hosts, request.defines));
             }
             return Ok(());
         }

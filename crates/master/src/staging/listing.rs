@@ -75,7 +75,8 @@ impl Master {
 
         let log = self.push_log()?;
         let target = targets.target_of(&name);
-        let host = targets.registry.known_host(&name);
+        let record = targets.registry.last_record(&name).cloned().unwrap_or_default();
+        let host = record.host(&name);
         let earlier = target.earlier.iter().map(|(revision, _)| *revision);
         let stacked = target.stack.iter().map(|entry| entry.revision);
         let mut secrets = BTreeSet::new();

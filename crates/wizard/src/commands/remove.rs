@@ -1,6 +1,6 @@
 //! `csync_wizard --remove`.
 //!
-//! A name can mean a managed client, a client that was removed before but could not be cleaned, or one that waits for `--retry`.
+//! A name can mean a client whose key is trusted, one that was removed before but could not be cleaned, or one that waits for `--retry`.
 
 use dsau_base::diag::Exit;
 use dsau_logs::setup::Visit;
@@ -14,7 +14,7 @@ use crate::operations::recover::recover;
 use crate::operations::remove::{self, IfUnreachable};
 use crate::remote::{fleet, logins};
 use crate::role;
-use crate::site::current_config::{find_name, managed_name};
+use crate::site::current_config::find_name;
 use crate::site::local;
 use crate::transaction::record::record;
 
@@ -45,8 +45,14 @@ impl Wizard<'_> {
         }
 
         // Sort the names into the three kinds. A name of no kind is an error.
-        let (managed, others): (Vec<_>, Vec<_>) =
-            names.into_iter().partition(|name| managed_name(&site, name).is_some());
+        let mut managed = Vec::new();
+        let mut others = Vec::new();
+        for name in names {
+            match remove::removable_name(self.paths, self.names, &name, &site, &master)? {
+                Some(name) => managed.push(name),
+                None => others.push(name),
+            }
+        }
         let to_clean: Vec<_> = others.iter().filter_map(|name| find_name(&uncleaned, name)).collect();
         let find_waiting = |name: String| find_name(&waiting, &name).ok_or(WizardError::NotClient(name));
         let never_added = others

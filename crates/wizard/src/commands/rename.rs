@@ -18,6 +18,7 @@ use crate::site::current_config::managed_name;
 use crate::site::policy::{self, write_policy_file};
 use crate::site::trust::Trust;
 use crate::site::{local, staging};
+use crate::transaction::commit::back_up;
 use crate::transaction::record::record;
 
 impl Wizard<'_> {
@@ -76,8 +77,7 @@ impl Wizard<'_> {
             _ => {}
         }
 
-        // The key has both names while cfrun.hosts is changed, so that an interruption does not lock the client out.
-        trust.copy_name(&old, &new)?;
+        let mut edited = None;
         if listed.is_some() {
             let file = self.paths.master().join("inputs/cfrun.hosts");
             let bytes = fs::read(&file).map_err(WizardError::io(format!("cannot read {}", file.display())))?;
@@ -85,19 +85,31 @@ impl Wizard<'_> {
             let keeps_alias = old.parse::<IpAddr>().is_err();
             let was_found = hosts.rename(&old, &new, keeps_alias);
             if !was_found {
-                trust.remove_name(&new)?;
                 return Err(WizardError::NotClient(old));
             }
             // If ssh_config(5) knows the client by its old name, ssh goes on using that.
             self.remote
                 .set_alias(&new, &self.remote.alias(&old).unwrap_or_else(|| old.clone()));
-            let text = match self.remote.alias(&new) {
+            edited = Some(match self.remote.alias(&new) {
                 Some(alias) => logins::note_alias(&hosts.to_bytes(), &new, &alias),
                 None => hosts.to_bytes(),
-            };
-            write_policy_file(self.paths, "cfrun.hosts", &text)?;
+            });
         }
 
+        // If the line has the new name already, `--undo` has no earlier name to return to, and must leave the keys alone.
+        let names = if edited.is_some() {
+            vec![old.clone(), new.clone()]
+        } else {
+            Vec::new()
+        };
+        let addresses: Vec<_> = names.iter().flat_map(|name| self.names.addresses(name)).collect();
+        back_up(self.paths, &names, &addresses)?;
+
+        // The key has both names while cfrun.hosts is changed, so that an interruption does not lock the client out.
+        trust.copy_name(&old, &new)?;
+        if let Some(text) = edited {
+            write_policy_file(self.paths, "cfrun.hosts", &text)?;
+        }
         trust.remove_name(&old)?;
         policy::update_domains(self.paths, &master)?;
         staging::renew_hosts(self.paths, std::slice::from_ref(&new))?;

@@ -8,6 +8,7 @@ use dsau_base::sys::{DeferredSignals, Paths};
 use dsau_base::text::read_file;
 use dsau_setup::backup::{Backups, SavedFile, is_version};
 use dsau_setup::dialog::Dialog;
+use dsau_transfer::keys::{KeyStore, PublicKey};
 
 use crate::clients::{departure, logs, reports, retry_list};
 use crate::cluster::requirements::{refuse_beside_package, require_owner};
@@ -30,6 +31,12 @@ use crate::transaction::journal::Journal;
 
 /// The name of the newest backup on the command line.
 const NEWEST: &str = "newest";
+
+/// A client that has another name in the backup. It stays a client.
+struct Rename {
+    from: String,
+    to: String,
+}
 
 impl Wizard<'_> {
     /// Lists the backups, the newest first.
@@ -75,14 +82,15 @@ impl Wizard<'_> {
         let without = |all: &[String], some: &[String]| -> Vec<String> {
             all.iter().filter(|name| !some.contains(name)).cloned().collect()
         };
-        let leaving = without(&site.clients, &saved_clients);
-        let returning = without(&saved_clients, &site.clients);
+        let mut leaving = without(&site.clients, &saved_clients);
+        let mut returning = without(&saved_clients, &site.clients);
+        let renames = take_renames(self.env(), &saved, &mut leaving, &mut returning);
         refuse_other_master(self.paths, self.names, &saved)?;
 
         let created = backups
             .created(version)
             .map_err(WizardError::io("the backup cannot be used"))?;
-        for line in consequences(&local_time(created), &saved, &leaving, &returning) {
+        for line in consequences(&local_time(created), &saved, &leaving, &returning, &renames) {
             self.dialog.say(&line)?;
         }
 
@@ -98,7 +106,13 @@ impl Wizard<'_> {
         }
 
         let deferred_signals = DeferredSignals::new().map_err(WizardError::io("cannot block signals"))?;
-        let journal = Journal::new(None, leaving.clone(), site.running.is_some());
+        let mut touched = leaving.clone();
+        touched.extend(
+            renames
+                .iter()
+                .flat_map(|rename| [rename.from.clone(), rename.to.clone()]),
+        );
+        let journal = Journal::new(None, touched, site.running.is_some());
         // The addresses whose key files may change, and are therefore saved first: those in the backup, and those of leaving clients.
         let mut keys: Vec<_> = saved
             .iter()
@@ -119,7 +133,7 @@ impl Wizard<'_> {
             &journal,
             &keys,
             stops_server,
-            |dialog| put_back(env, dialog, &saved, &site, &mut fleet),
+            |dialog| put_back(env, dialog, &saved, &site, &renames, &mut fleet),
         );
         deferred_signals.release();
         if let Err(error) = done {
@@ -142,7 +156,15 @@ impl Wizard<'_> {
             self.dialog
                 .say("With staging enabled, clients keep their policy until the next push: run cfrun.")?;
         }
-        let log_exit = logs::follow_restore(self.env(), self.dialog)?;
+
+        let mut log_exit = Exit::Done;
+        for Rename { from, to } in &renames {
+            reports::retire_reports(self.paths, std::slice::from_ref(from))?;
+            log_exit = first_failure(log_exit, logs::follow_rename(self.env(), self.dialog, from, to)?);
+        }
+        if renames.is_empty() {
+            log_exit = logs::follow_restore(self.env(), self.dialog)?;
+        }
         Ok(first_failure(first_failure(fleet.exit(), log_exit), recovery_exit))
     }
 
@@ -161,6 +183,44 @@ impl Wizard<'_> {
         }
         Ok(true)
     }
+}
+
+/// Takes the pairs of names that are one client out of `leaving` and `returning`. The backup must show that by their key.
+fn take_renames(
+    env: Environment<'_>,
+    saved: &[SavedFile],
+    leaving: &mut Vec<String>,
+    returning: &mut Vec<String>,
+) -> Vec<Rename> {
+    let store = KeyStore::at(env.paths.ppkeys());
+    let file = |suffix: String| {
+        saved
+            .iter()
+            .find(|file| file.name.strip_prefix(KEY_PREFIX) == Some(&suffix))
+    };
+    let key_in = |file: &SavedFile| PublicKey::from_pem(&file.content.as_ref()?.1);
+    let had_key_of = |to: &str, from: &str| {
+        // A backup has an entry for the key of each host of its run, even if there was no such file.
+        let (Some(named), Some(_)) = (file(format!("@{to}")), file(format!("@{from}"))) else {
+            return false;
+        };
+        let addresses = env.names.addresses(from);
+        let by_address = || addresses.iter().find_map(|address| key_in(file(address.to_string())?));
+        let old_key = key_in(named).or_else(by_address);
+        old_key.is_some() && old_key == store.key_of(from, &addresses)
+    };
+
+    let mut renames = Vec::new();
+    for from in std::mem::take(leaving) {
+        match returning.iter().position(|to| had_key_of(to, &from)) {
+            Some(index) => renames.push(Rename {
+                from,
+                to: returning.remove(index),
+            }),
+            None => leaving.push(from),
+        }
+    }
+    renames
 }
 
 /// Refuses a backup whose policy names a master other than this system, such as a cluster package that has been deleted since. With that
@@ -192,6 +252,7 @@ fn put_back(
     dialog: &mut dyn Dialog,
     saved: &[SavedFile],
     site: &CurrentConfig,
+    renames: &[Rename],
     fleet: &mut Fleet<'_>,
 ) -> Result<(), WizardError> {
     if let Some(policy_host) = site.policy_host.as_deref()
@@ -227,6 +288,11 @@ fn put_back(
         saved.put_back().map_err(WizardError::io("cannot restore a file"))?;
     }
 
+    for Rename { from, to } in renames {
+        trust.copy_name(from, to)?;
+        trust.remove_name(from)?;
+    }
+
     staging::follow_restore(env.paths)?;
     // If this system was a master and still is one, roaming stays as it was before the restore.
     if site.policy_host.is_some() && env.paths.master().join("inputs/cfrun.hosts").exists() {
@@ -259,7 +325,13 @@ fn local_time(time: std::time::SystemTime) -> String {
 }
 
 /// The lines that tell the administrator what restoring a backup will change.
-fn consequences(created: &str, saved: &[SavedFile], leaving: &[String], returning: &[String]) -> Vec<String> {
+fn consequences(
+    created: &str,
+    saved: &[SavedFile],
+    leaving: &[String],
+    returning: &[String],
+    renames: &[Rename],
+) -> Vec<String> {
     let mut lines = vec![format!("The backup was made on {created}. Once it is restored,")];
     let is_master = saved
         .iter()
@@ -273,6 +345,9 @@ fn consequences(created: &str, saved: &[SavedFile], leaving: &[String], returnin
             [one] => lines.push(format!("  the client {one} is {what},")),
             all => lines.push(format!("  {} clients are {what}: {},", all.len(), all.join(", "))),
         }
+    }
+    for Rename { from, to } in renames {
+        lines.push(format!("  the client {from} is listed as {to} again,"));
     }
     lines.push("  the policy will be as it was at that time.".to_string());
     lines

@@ -50,6 +50,9 @@ pub enum ClientError {
     /// The route direct would give the client the address of this other one.
     #[error("it shares its address with {0}, so it needs the route ssh")]
     SharedAddress(String),
+    /// The client lacks the class of the rule that keeps this golden file private.
+    #[error("{0} is private on the other clients, but every user could read it there")]
+    WouldExpose(String),
     /// A script failed.
     #[error("{step} failed there: {why}")]
     Step {
@@ -98,6 +101,9 @@ ClientError::LacksRoutes => Some("Upgrade it with --install or --package.".to_st
             ClientError::OtherMachine(_) => Some(
                 "Give this machine a name of its own, with Host, HostName and Port in root's ssh_config. If it replaces the other one, \
                  remove that first.".to_string()),
+            ClientError::WouldExpose(_) => Some(
+                "Give the rule in 'files:' the class of the file's directory, and push. Or add the client with --no-run, put it into \
+                 the class of that rule, and then push.".to_string()),
             ClientError::OtherAddress { .. } => Some("Correct the line in its /etc/hosts.".to_string()),
             _ => None,
         }

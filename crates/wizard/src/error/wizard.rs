@@ -102,6 +102,8 @@ pub enum WizardError {
     // A host cannot be added, removed or renamed.
     #[error("{0} is not a managed client")]
     NotClient(String),
+    #[error("the client {new} has the key of {old}")]
+    KeyInUse { old: String, new: String },
     #[error("{0} is the name of another client")]
     NameInUse(String),
     #[error("{0} is the master server itself")]
@@ -183,6 +185,7 @@ impl WizardError {
             | WizardError::AnswersForOtherMaster { .. }
             | WizardError::PolicyForOtherMaster { .. }
             | WizardError::NotClient(_)
+            | WizardError::KeyInUse { .. }
             | WizardError::NameInUse(_)
             | WizardError::MasterItself(_)
             | WizardError::ClusterMember(_)
@@ -247,6 +250,9 @@ impl WizardError {
                 "menu option 1 makes this system the master of its clients again, under its own name".to_string()
             }
             WizardError::NotClient(_) => "'csync_wizard --check' lists the managed clients".to_string(),
+            WizardError::KeyInUse { old, new } => format!(
+                "if it is the same machine, run 'csync_wizard --rename {old} {new}'; otherwise add it first: 'csync_wizard {new}'"
+            ),
             WizardError::ClusterMember(name) => {
                 let short = HostName::new(name).short();
                 format!(

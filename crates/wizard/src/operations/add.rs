@@ -77,8 +77,11 @@ pub(crate) fn add(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, Wiz
 /// A client whose scheduled runs the removal has stopped must run the policy, because that starts them again. The other clients do not
 /// run it, because they may be meant to wait for a push.
 pub(crate) fn add_again(wizard: &mut Wizard<'_>, names: &[String]) -> Result<Exit, WizardError> {
-    let (_, master) = role::require_master(wizard.env())?;
-    let mut fleet = fleet::named(wizard.remote, names);
+    let (site, master) = role::require_master(wizard.env())?;
+    // A host that had no line before the removal gets none now.
+    let mut listed = names.to_vec();
+    listed.retain(|name| site.clients.contains(name));
+    let mut fleet = fleet::named(wizard.remote, &listed);
     // For each client that is still this master's: whether the removal has stopped its scheduled runs.
     let mut clients = departure::own_clients(wizard.paths, wizard.names, wizard.dialog, &master, &mut fleet)?;
     // The clients that could not be asked are added too: `add` reports them, and records them for a retry.

@@ -3,8 +3,12 @@
 //! A client is removed from the master, and then *cleaned* over ssh: it loses its policy and its cfservd. A client with a *fault*, which
 //! is a failed login or script, cannot be cleaned.
 
+use std::net::IpAddr;
+
 use dsau_base::diag::Exit;
 use dsau_base::sys::{DeferredSignals, Paths};
+use dsau_base::text::same_host;
+use dsau_master::UnlistedKey;
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 
@@ -15,7 +19,7 @@ use crate::context::{Environment, Wizard};
 use crate::dialog::prompt::Prompt;
 use crate::dialog::question;
 use crate::error::{ClientError, WizardError, first_failure};
-use crate::names::{NameService, ResolvedHost, refuse_ambiguous};
+use crate::names::{self, NameService, ResolvedHost, refuse_ambiguous};
 use crate::remote::fleet::{Fleet, Member, addresses};
 use crate::remote::{client, logins};
 use crate::role;
@@ -123,7 +127,52 @@ pub(crate) fn remove(
     Ok(first_failure(exit, staying.exit()))
 }
 
-/// Resolves the clients that are to be removed. Fails if a name is not that of a managed client.
+/// The addresses of a name, or else those from which its host has reported.
+fn addresses_of(
+    paths: &Paths,
+    resolver: &dyn NameService,
+    name: &str,
+    site: &CurrentConfig,
+    master: &ResolvedHost,
+) -> Vec<IpAddr> {
+    let addresses = resolver.addresses(name);
+    if addresses.is_empty() {
+        return reports::reported_addresses(paths, resolver, name, site, master);
+    }
+    addresses
+}
+
+/// The full name of a managed client, or of a host whose line was deleted by hand and whose key is still trusted. Fails if revoking that
+/// key would lock a listed client out.
+pub(crate) fn removable_name(
+    paths: &Paths,
+    resolver: &dyn NameService,
+    typed: &str,
+    site: &CurrentConfig,
+    master: &ResolvedHost,
+) -> Result<Option<String>, WizardError> {
+    if let Some(name) = managed_name(site, typed) {
+        return Ok(Some(name));
+    }
+    if same_host(typed, &master.name) {
+        return Ok(None);
+    }
+
+    let name = Trust::read(paths)
+        .name_like(typed)
+        .or_else(|| Some(names::find(resolver, typed, false).ok()?.name))
+        .unwrap_or_else(|| typed.to_ascii_lowercase());
+    let addresses = |name: &str| addresses_of(paths, resolver, name, site, master);
+    let Some(UnlistedKey { name, new_name }) = UnlistedKey::find(paths, &name, &site.clients, &addresses) else {
+        return Ok(None);
+    };
+    match new_name {
+        Some(new) => Err(WizardError::KeyInUse { old: name, new }),
+        None => Ok(Some(name)),
+    }
+}
+
+/// Resolves the clients that are to be removed. Fails if a name has no [`removable_name`].
 fn leaving(
     paths: &Paths,
     resolver: &dyn NameService,
@@ -132,9 +181,10 @@ fn leaving(
     master: &ResolvedHost,
 ) -> Result<Vec<Member>, WizardError> {
     let mut members: Vec<Member> = Vec::new();
-    for name in names {
-        refuse_ambiguous(name, site.hosts())?;
-        let name = managed_name(site, name).ok_or_else(|| WizardError::NotClient(name.clone()))?;
+    for typed in names {
+        refuse_ambiguous(typed, site.hosts())?;
+        let name = removable_name(paths, resolver, typed, site, master)?;
+        let name = name.ok_or_else(|| WizardError::NotClient(typed.clone()))?;
         if name == master.name {
             return Err(WizardError::MasterItself(name));
         }
@@ -142,10 +192,7 @@ fn leaving(
             return Err(WizardError::ClusterMember(name));
         }
 
-        let mut addresses = resolver.addresses(&name);
-        if addresses.is_empty() {
-            addresses = reports::reported_addresses(paths, resolver, &name, site, master);
-        }
+        let addresses = addresses_of(paths, resolver, &name, site, master);
         if members.iter().all(|member| member.host.name != name) {
             members.push(Member::new(ResolvedHost { name, addresses }, true));
         }

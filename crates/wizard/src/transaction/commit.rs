@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use dsau_base::sys::Paths;
 use dsau_base::sys::accounts::caller;
 use dsau_setup::backup::Backups;
 use dsau_setup::dialog::Dialog;
@@ -107,6 +108,15 @@ pub(crate) fn transact<R>(
             })
         }
     }
+}
+
+/// Makes the backup for `--undo` before a change that needs no rollback, because repeating the command completes it.
+pub(crate) fn back_up(paths: &Paths, hosts: &[String], keys: &[IpAddr]) -> Result<(), WizardError> {
+    let backups = Backups::at(paths.backups());
+    backups
+        .begin(&files_to_save(paths, hosts, keys)?)
+        .and_then(|()| backups.finish())
+        .map_err(WizardError::io("cannot save the configuration files"))
 }
 
 /// Writes the change to the system log, because the logged command line does not show what was chosen in the menu or in an answer file.

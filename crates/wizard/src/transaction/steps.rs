@@ -4,6 +4,8 @@ use dsau_base::hosts::HostName;
 use dsau_base::rcconf;
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
+use dsau_master::push::exposed_on_new_hosts;
+use dsau_master::staging::PrivateFiles;
 use dsau_setup::dialog::Dialog;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::KeyStore;
@@ -31,7 +33,7 @@ use crate::site::answers::{self, Action};
 use crate::site::files::PolicyFile;
 use crate::site::package_settings::{PackageSettings, package_of};
 use crate::site::trust::Trust;
-use crate::site::{current_config, local, policy};
+use crate::site::{current_config, local, policy, staging};
 use crate::this_node::{THIS_HOST, ThisNode};
 
 /// Choices 1 and 2 of the menu: a master on a single machine or as a package, and clients. The first three steps make the package
@@ -47,6 +49,7 @@ pub(super) fn run_all(
     package_steps::start_package(env.paths, env.names, dialog, run)?;
     exchange_keys(env, dialog, options, run)?;
     write_policy(env.paths, env.remote, dialog, run)?;
+    check_modes(env.paths, dialog, options, run)?;
     start_service(env.paths, dialog, run)?;
     configure_clients(env, dialog, options, run)?;
     list_inherited(env, options, run)?;
@@ -180,6 +183,41 @@ fn write_policy(
     current_config::drop_repeated(&mut clients);
     let reached = run.clients.succeeded_names();
     run.policy_files = policy::write_master_policy(paths, remote, dialog, &run.master, &clients, &reached)?;
+    Ok(())
+}
+
+/// Refuses each new client that would install a private golden file as a readable one. With `--no-run` the client stays, so that it can
+/// be put into a group before its first run.
+fn check_modes(
+    paths: &Paths,
+    dialog: &mut dyn Dialog,
+    options: &Options,
+    run: &mut Run<'_>,
+) -> Result<(), WizardError> {
+    let mut new = run.clients.succeeded_names();
+    new.retain(|name| !run.site.clients.contains(name));
+    if new.is_empty() || run.site.clients.is_empty() {
+        return Ok(());
+    }
+
+    let master = staging::find_master(paths)?;
+    let exposed = exposed_on_new_hosts(&master, &all_clients(&run.site.clients, &run.clients), &new)?;
+    for member in &mut run.clients.members {
+        let name = &member.host.name;
+        let Some(files @ [first, ..]) = exposed.get(name).map(Vec::as_slice) else {
+            continue;
+        };
+        if options.no_run {
+            PrivateFiles::guard(&master, files).map_err(WizardError::io("cannot record the private files"))?;
+            for file in files {
+                dialog.note(&format!(
+                    "Before {name} runs the policy, give it the rule that keeps {file} private on the other clients."
+                ));
+            }
+        } else {
+            member.fault = Some(ClientError::WouldExpose(first.to_string()));
+        }
+    }
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use dsau_base::hosts::{expand, fold};
 use dsau_base::sys::Paths;
 use dsau_base::text::iso_time;
 use dsau_master::PushLock;
-use dsau_master::history::{Outcome, Push};
+use dsau_master::history::{Outcome, Push, Rerun};
 
 /// The list of pushes names at most this many changed paths for each push.
 const MAX_PATHS: usize = 3;
@@ -90,9 +90,18 @@ fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) 
             pushes.iter().map(|push| line(push, None)).collect()
         }
         (_, Some(0)) => return Err(Fail::usage("pushes are counted from 1")),
-        (_, Some(number)) => log
-            .diff(number, show_private)
-            .map_err(cannot(&format!("cannot show push {number}")))?,
+        (_, Some(number)) => {
+            let mut lines = log
+                .diff(number, show_private)
+                .map_err(cannot(&format!("cannot show push {number}")))?;
+            let pushes = log.pushes().map_err(cannot("cannot read the push history"))?;
+            let reruns = pushes
+                .iter()
+                .filter(|push| push.number == number)
+                .flat_map(|push| &push.reruns);
+            lines.extend(reruns.map(rerun_line));
+            lines
+        }
         (Some(path), None) => {
             let path = Path::new(path);
             let in_site = path.strip_prefix(paths.master()).unwrap_or(path);
@@ -146,13 +155,40 @@ fn as_json(push: &Push, is_certain: Option<bool>, is_running: bool) -> String {
     if !push.defines.is_empty() {
         object["defines"] = json!(push.defines);
     }
+    if !push.reruns.is_empty() {
+        let as_json = |rerun: &Rerun| {
+            json!({
+                "at": iso_time(rerun.at), "user": rerun.user, "hosts": rerun.hosts,
+                "defines": rerun.defines, "outcome": rerun.outcome,
+            })
+        };
+        object["reruns"] = push.reruns.iter().map(as_json).collect();
+    }
     object.to_string()
+}
+
+fn local_time(seconds: i64) -> String {
+    let at = jiff::Timestamp::from_second(seconds).unwrap_or_default();
+    let at = at.to_zoned(jiff::tz::TimeZone::system());
+    at.strftime("%Y-%m-%d %H:%M").to_string()
+}
+
+/// `# rerun 2026-12-21 18:30 by bob on web[1-2]; 2 hosts: 2 done`
+fn rerun_line(rerun: &Rerun) -> BString {
+    let mut line = format!("# rerun {} by {} on {}", local_time(rerun.at), rerun.user, rerun.hosts);
+    if !rerun.defines.is_empty() {
+        line += &format!(", with -D {}", rerun.defines.join(","));
+    }
+    match &rerun.outcome {
+        Outcome::Unfinished => line += "; unfinished",
+        outcome => line += &format!("; {outcome}"),
+    }
+    line.into()
 }
 
 /// `12  2026-12-21 18:20  alice  M inputs/cf.main; 12 hosts: 12 done; revision 12 on web[1-12]`
 fn as_text(push: &Push, is_certain: Option<bool>, is_running: bool) -> String {
-    let at = jiff::Timestamp::from_second(push.at).unwrap_or_default();
-    let at = at.to_zoned(jiff::tz::TimeZone::system()).strftime("%Y-%m-%d %H:%M");
+    let at = local_time(push.at);
     let shown_changes: Vec<String> = push
         .changes
         .iter()
@@ -205,7 +241,14 @@ fn as_text(push: &Push, is_certain: Option<bool>, is_running: bool) -> String {
     } else {
         format!(" {}", push.outcome).replace(" 1 hosts:", " 1 host:")
     };
-    format!("{:>4}  {at}  {}  {what};{outcome}{hosts}", push.number, push.user)
+    let rerun = match push.reruns.last() {
+        Some(rerun) if is_certain.is_none() => format!("; last rerun {} by {}", local_time(rerun.at), rerun.user),
+        _ => String::new(),
+    };
+    format!(
+        "{:>4}  {at}  {}  {what};{outcome}{hosts}{rerun}",
+        push.number, push.user
+    )
 }
 
 /// Folds several host lists into one. A single list is folded already, and one that the history has cut off cannot be expanded.

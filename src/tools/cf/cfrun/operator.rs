@@ -16,6 +16,7 @@ use crate::tools::cf::host_list::{folded, folded_strings};
 use crate::tools::cf::{policy_check, site};
 use dsau_base::diag::{Exit, Fail, harmless, stderr_line};
 use dsau_base::sys::Paths;
+use dsau_master::UnlistedKey;
 use dsau_master::checkout::{Gap, git_repository};
 use dsau_master::push::{
     Doubt, Move, Notice, Operator, Origin, Pace, PushError, Request, Source, SourceError, lacking,
@@ -154,6 +155,24 @@ fn print_some(indent: &str, lines: &[BString], limit: usize) {
     }
     if lines.len() > limit {
         stderr_line(&format!("  and {} more", lines.len() - limit));
+    }
+}
+
+fn warn_of_key(UnlistedKey { name, new_name }: &UnlistedKey) {
+    if let Some(new_name) = new_name {
+        stderr_line(&format!(
+            "cfrun: warning: the key of {new_name} is still stored as that of {name}"
+        ));
+        stderr_line(&format!(
+            "  hint: 'csync_wizard --rename {name} {new_name}' completes the change of name"
+        ));
+    } else {
+        stderr_line(&format!(
+            "cfrun: warning: {name} is no longer in cfrun.hosts, but its key is still trusted"
+        ));
+        stderr_line(&format!(
+            "  hint: 'csync_wizard --remove {name}' revokes it; if the host has a new name, use 'csync_wizard --rename {name} NEW'"
+        ));
     }
 }
 
@@ -393,6 +412,7 @@ impl Operator for Terminal<'_> {
                 );
             }
             Notice::NewHosts(hosts) => stderr_line(&format!("cfrun: warning: {hosts}")),
+            Notice::Unlisted(key) => warn_of_key(key),
             Notice::Departed(departures) => {
                 for (group, hosts) in departures.iter() {
                     warn_of_departure(group, hosts);

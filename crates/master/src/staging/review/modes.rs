@@ -115,6 +115,17 @@ impl PrivateFiles {
         Ok(())
     }
 
+    /// Has later pushes guard these ruled files like those that were closed once: no host may get them readable without consent.
+    pub fn guard(master: &Master, paths: &[BString]) -> io::Result<()> {
+        Store::open(master.records())?.update(FILE, |stored: &mut PrivateFiles| {
+            for path in paths {
+                if let Some(file) = stored.0.get_mut(&key_of(path)) {
+                    file.is_only_ruled = false;
+                }
+            }
+        })
+    }
+
     /// The files whose rule agents before 0.4.0 skip.
     pub fn needing_values(&self) -> impl Iterator<Item = BString> {
         self.0
