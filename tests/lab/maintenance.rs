@@ -261,9 +261,13 @@ fn reboot_replaces_old_code_and_loses_nothing() {
         assert!(messages.contains(text), "{text}: {messages}");
     }
 
+    lab.ok("a", "mount -t tmpfs -o ro data /srv/data");
+    let ran = lab.sh("master", "cexec --reboot --retry unfinished --health-timeout 1");
+    assert!(ran.err.contains("/srv/data has become read-only"), "{}", ran.all());
+
     lab.ok(
         "a",
-        "mount -t tmpfs data /srv/data && touch /run/ready && systemctl stop loop && systemctl start app.socket loop",
+        "mount -o remount,rw /srv/data && touch /run/ready && systemctl stop loop && systemctl start app.socket loop",
     );
     let ran = lab.sh("master", "cexec --reboot --retry unfinished --health-timeout 60");
     assert!(ran.code == 0 && ran.err.contains("job.service"), "{}", ran.all());

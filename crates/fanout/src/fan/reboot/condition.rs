@@ -44,6 +44,8 @@ pub struct Condition {
     /// The services that systemd has restarted within the last half minute.
     restarting: Vec<String>,
     mounts: Vec<String>,
+    /// The mount points that are read-only, although fstab(5) does not say so.
+    read_only: Vec<String>,
     /// The mount points that a boot mounts.
     fstab: Vec<String>,
     /// Which packages are half installed, and what to do.
@@ -89,6 +91,9 @@ impl Condition {
                 "job" => condition.jobs.push(value),
                 "failed-job" => condition.failed_jobs.push(value),
                 "mount" if !condition.mounts.contains(&value) => condition.mounts.push(value),
+                // A mount hides the earlier ones at its point.
+                "mount" => condition.read_only.retain(|point| *point != value),
+                "read-only" => condition.read_only.push(value),
                 "fstab" => condition.fstab.push(value),
                 "restarting" => condition.restarting.push(value),
                 "unfinished" => {
@@ -192,11 +197,21 @@ impl Condition {
             .collect()
     }
 
+    pub(super) fn newly_read_only(&self, before: &Baseline) -> Vec<String> {
+        self.read_only
+            .iter()
+            .filter(|point| before.writable_mounts.contains(point))
+            .cloned()
+            .collect()
+    }
+
     pub(super) fn baseline(&self) -> Baseline {
+        let is_writable = |point: &&String| !self.read_only.contains(point);
         Baseline {
             boot_id: self.boot_id.clone(),
             failed_units: [&self.failed_units[..], &self.failed_jobs, &self.restarting].concat(),
             mounts: self.mounts.clone(),
+            writable_mounts: self.mounts.iter().filter(is_writable).cloned().collect(),
             running_services: self.running_services.clone(),
             was_booting: self.is_booting,
         }
@@ -237,9 +252,14 @@ impl Condition {
             .iter()
             .filter(|unit| !before.failed_units.contains(unit))
             .map(|unit| format!("unit {unit} was restarted, and has not lasted 30 s since"));
+        let read_only = self
+            .newly_read_only(before)
+            .into_iter()
+            .map(|point| format!("{point} has become read-only; see dmesg(1)"));
         self.lost_mounts(before)
             .into_iter()
             .map(|point| format!("{point} is no longer mounted, and must be mounted again"))
+            .chain(read_only)
             .chain(failed)
             .chain(restarting)
             .chain(stopped)

@@ -68,7 +68,11 @@ lasting_units() {
 # The mount points, without those of the kernel, of sessions, containers and snaps, and those that are mounted on demand.
 mount_points() {
     on_demand=''
-    while read -r _ point type _; do
+    # These are writable only while somebody has remounted them, as for an upgrade.
+    read_only=$(grep -sv '^ *#' /etc/fstab | while read -r _ point _ options _; do
+        case ,$options, in *,ro,*) printf ' %s/ ' "${point%/}" ;; esac
+    done)
+    while read -r _ point type options _; do
         case $type in
         autofs) on_demand="$on_demand $point" && continue ;;
         overlay | squashfs | nsfs | rpc_pipefs | fuse.gvfsd-fuse | fuse.portal | fuse.lxcfs) continue ;;
@@ -79,6 +83,9 @@ mount_points() {
         esac
         for top in $on_demand; do case $point/ in "$top"/*) continue 2 ;; esac; done
         say mount "$point"
+        case $read_only in *" ${point%/}/ "*) continue ;; esac
+        # Since Linux 6.15, an ext4 that has stopped writing after an error keeps the option rw.
+        case ,$options, in *,ro,* | *,emergency_ro,*) say read-only "$point" ;; esac
     done </proc/1/mounts
     grep -sv -e '^ *#' -e noauto /etc/fstab | while read -r _ point _; do say fstab "${point%/}"; done
 }

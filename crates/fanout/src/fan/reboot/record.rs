@@ -85,6 +85,9 @@ pub struct Baseline {
     /// The active units of all types.
     pub running_services: Vec<String>,
     pub mounts: Vec<String>,
+    /// Those of `mounts` that must not become read-only. Records up to version 0.7.0 have none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub writable_mounts: Vec<String>,
     /// The host had not finished booting when the baseline was taken, so the turn does not wait for the next boot to finish.
     pub was_booting: bool,
 }
@@ -106,6 +109,9 @@ pub struct Progress {
     /// The mount points that were mounted before, and no longer are. With `--health`, a turn can end without them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_mounts: Vec<String>,
+    /// The same for those that were writable before.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub read_only_mounts: Vec<String>,
     /// The jobs of timers that have newly failed.
     pub failed_jobs: Vec<String>,
     /// Why the host needs a reboot at the end of its turn.

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use super::record::Baseline;
 use super::turn::{Action, Depth, Machine, Turn};
 use super::*;
 use crate::fan::State;
@@ -325,6 +326,7 @@ fn reboot_that_does_not_help_is_not_repeated() {
 fn host_must_return_with_what_it_had() {
     for (before_reboot, after_reboot, expected) in [
         ("mount /srv", "", "/srv is no longer mounted"),
+        ("mount /srv", "mount /srv\nread-only /srv", "/srv has become read-only"),
         ("running a.socket", "stopped a.socket", "a.socket is enabled"),
         ("", "system starting\njob dev-sdz.device", "waits for dev-sdz.device"),
     ] {
@@ -342,6 +344,19 @@ fn host_must_return_with_what_it_had() {
     };
     assert_eq!(fake.turn(When::Always), Ending::Done);
     assert_eq!(fake.recorded.failed_jobs, ["a.service"]);
+}
+
+#[test]
+fn only_a_mount_that_was_writable_must_be_so_again() {
+    let read_only = "boot b0\nmount /srv\nread-only /srv";
+    let problems = |before: &Baseline, lines: &str| condition(lines).problems(before).len();
+    let writable = condition("boot b0\nmount /srv").baseline();
+    assert_eq!(problems(&writable, read_only), 1);
+    assert_eq!(problems(&writable, &format!("{read_only}\nmount /srv")), 0);
+    assert_eq!(problems(&condition(read_only).baseline(), read_only), 0);
+
+    let of_0_7_0 = serde_json::from_str(r#"{"mounts": ["/srv"]}"#).unwrap();
+    assert_eq!(problems(&of_0_7_0, read_only), 0);
 }
 
 #[test]

@@ -480,6 +480,7 @@ impl<M: Machine> Turn<'_, M> {
 
         let before = self.progress.baseline.clone().unwrap_or_default();
         self.progress.lost_mounts = condition.lost_mounts(&before);
+        self.progress.read_only_mounts = condition.newly_read_only(&before);
         self.progress.lost_services = condition.lost_services(&before);
         self.progress.failed_jobs = condition.newly_failed_jobs(&before);
         // The user's check of health replaces the comparison with the baseline.

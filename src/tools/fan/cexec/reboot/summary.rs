@@ -309,6 +309,13 @@ fn warn_of_leftovers(Entry { host, progress, .. }: &Entry) {
         let points = progress.lost_mounts.join(", ");
         stderr_line(&format!("cexec: warning: no longer mounted on {}: {points}", host.name));
     }
+    if !progress.read_only_mounts.is_empty() {
+        let points = progress.read_only_mounts.join(", ");
+        stderr_line(&format!(
+            "cexec: warning: no longer writable on {}: {points}",
+            host.name
+        ));
+    }
 
     if !progress.failed_jobs.is_empty() {
         let jobs = progress.failed_jobs.join(", ");
