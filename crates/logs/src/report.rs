@@ -58,6 +58,7 @@ impl Report {
 /// Whether a reported problem stops the main journal, and not just a part of the logs. Hosts send problems only as text.
 pub(crate) fn stops_journal(problem: &str) -> bool {
     problem.starts_with("journald does not listen")
+        || problem.starts_with("journalctl hangs on the journal")
         || problem.starts_with("the journal stores nothing")
         || (problem.starts_with("cannot read ") && problem.contains("/system.journal: "))
 }

@@ -15,7 +15,7 @@ use dsau_base::sys::Paths;
 use dsau_base::sys::pid_file::{PidFile, PidFileError};
 use dsau_logs::report::Report;
 use dsau_logs::settings::{self, Settings, TextLogSetting};
-use dsau_logs::tail::status::StatusFile;
+use dsau_logs::tail::status::{StatusFile, lost_output};
 use dsau_logs::tail::{Tailer, check_settings};
 use dsau_logs::{Error, source};
 
@@ -154,6 +154,7 @@ fn follow(
 
         let mut report = tailer.report.clone();
         report.problems.extend(invalid.iter().map(ToString::to_string));
+        report.problems.extend(lost_output());
         status.write(report)?;
         if !has_more {
             // Sleep ten times as long as the poll has taken, within limits, so that large directories are scanned less often.

@@ -291,6 +291,22 @@ fn text_logs_arrive_or_fail_the_check() {
 }
 
 #[test]
+fn output_that_journald_has_dropped_fails_the_check() {
+    let host = LogServer::new(&[]);
+    host.write("etc/rc.config.d/clog", "");
+    let (journald, stream) = std::os::unix::net::UnixStream::pair().unwrap();
+    let stat = nix::sys::stat::fstat(&stream).unwrap();
+    let mut tail = host.tool("clog_tail");
+    tail.env("JOURNAL_STREAM", format!("{}:{}", stat.st_dev, stat.st_ino));
+    let _tail = Process(tail.stderr(std::os::fd::OwnedFd::from(stream)).spawn().unwrap());
+
+    let problems = || host.run("clog_tail --check").1;
+    wait_for("clog_tail", || !problems().contains("clog_tail"));
+    drop(journald);
+    wait_for("the warning", || problems().contains("journald was stopped"));
+}
+
+#[test]
 fn host_cannot_write_under_another_name() {
     let server = LogServer::new(&["web", "db.example.com", "log relay"]);
     server.log("web", 1, "_HOSTNAME=db|_UID=0|CLOG_DEVICE=switch|MESSAGE=a\x1b[2J");

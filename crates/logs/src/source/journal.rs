@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bstr::ByteSlice;
 use dsau_base::sys::{Paths, child};
@@ -16,6 +16,28 @@ use crate::export::{Field, Parser};
 const FIELDS: &str = "--output-fields=MESSAGE,PRIORITY,SYSLOG_FACILITY,SYSLOG_IDENTIFIER,_COMM,_PID,_UID,\
     _SYSTEMD_UNIT,UNIT,_TRANSPORT,N_DROPPED,CLOG_FILE,CLOG_PACKAGE,CLOG_DEVICE,COREDUMP_UNIT,OBJECT_SYSTEMD_UNIT,\
     _SYSTEMD_USER_UNIT,USER_UNIT,COREDUMP_USER_UNIT,OBJECT_SYSTEMD_USER_UNIT,CONTAINER_NAME";
+
+/// journalctl hangs if it delivers nothing for this long after the journal has got an entry.
+const MAX_DELAY: Duration = Duration::from_secs(60);
+
+/// Tells a journalctl that hangs from a quiet journal.
+#[derive(Default)]
+struct Watchdog {
+    /// The entries of the journal at the last look; `None` if journalctl has delivered since.
+    count: Option<u64>,
+    /// When the journal was first seen to grow after the last delivery.
+    waiting_since: Option<Instant>,
+}
+
+impl Watchdog {
+    /// Takes the number of entries that the journal has now. Returns whether journalctl hangs.
+    fn look(&mut self, count: u64, now: Instant) -> bool {
+        if self.count.replace(count).is_some_and(|earlier| count > earlier) {
+            self.waiting_since.get_or_insert(now);
+        }
+        self.waiting_since.is_some_and(|since| now - since > MAX_DELAY)
+    }
+}
 
 /// An entry that journalctl has delivered.
 pub struct Item {
@@ -33,6 +55,7 @@ pub struct Journal {
     /// journalctl had nothing to deliver when it was last waited for.
     pub is_idle: bool,
     pub has_ended: bool,
+    watchdog: Watchdog,
 }
 
 impl Journal {
@@ -93,7 +116,24 @@ impl Journal {
             items: VecDeque::new(),
             is_idle: false,
             has_ended: false,
+            watchdog: Watchdog::default(),
         })
+    }
+
+    /// The problem to report if journalctl hangs. This must be called regularly.
+    pub fn hang(&mut self, paths: &Paths, namespace: Option<&str>) -> Option<String> {
+        // While entries wait here, it is the server that is slow.
+        self.fill(Duration::ZERO);
+        if !self.items.is_empty() || self.has_ended {
+            return None;
+        }
+
+        let count = super::journald::entry_count(paths, namespace);
+        let pid = self.child.id();
+        let journal = namespace.map_or("the journal".to_string(), |name| format!("the namespace {name}"));
+        self.watchdog
+            .look(count, Instant::now())
+            .then(|| format!("journalctl hangs on {journal}; run 'kill -KILL {pid}' on the host to have it restarted"))
     }
 
     /// Fetches more items if none is left. Unless the journal is idle, waits up to `patience` for them.
@@ -106,6 +146,7 @@ impl Journal {
             Ok(items) => {
                 self.items = items.into();
                 self.is_idle = false;
+                self.watchdog = Watchdog::default();
             }
             // Only a real wait shows that the journal is idle.
             Err(RecvTimeoutError::Timeout) => self.is_idle |= !patience.is_zero(),
@@ -117,5 +158,28 @@ impl Journal {
 impl Drop for Journal {
     fn drop(&mut self) {
         let _ = child::kill(&mut self.child);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_undelivered_entry_shows_a_hang() {
+        let start = Instant::now();
+        let mut watchdog = Watchdog::default();
+        // The journal is quiet, is rotated, gets an entry, and is rotated again.
+        for (seconds, count, hangs) in [
+            (0, 7, false),
+            (100, 7, false),
+            (200, 0, false),
+            (300, 1, false),
+            (360, 2, false),
+            (361, 0, true),
+        ] {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(watchdog.look(count, now), hangs, "{seconds}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -20,6 +20,8 @@ const CONFIG_DIRS: [&str; 5] = ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/
 const PERSISTENT: &str = "/var/log/journal";
 const VOLATILE: &str = "/run/log/journal";
 const SOCKET: &str = "/run/systemd/journal/socket";
+/// Where the header of a journal file has `n_entries`; see <https://systemd.io/JOURNAL_FILE_FORMAT>.
+const ENTRY_COUNT_OFFSET: u64 = 152;
 
 #[derive(Debug, Default)]
 pub struct Journals {
@@ -49,6 +51,22 @@ pub fn place(paths: &Paths) -> Option<(u64, u64, Option<SystemTime>)> {
     optional(File::open(dir.join("system.journal"))).ok()?;
     let dir = fs::metadata(dir).ok()?;
     Some((dir.dev(), dir.ino(), dir.created().ok()))
+}
+
+/// The number of entries in the active system files of the main journal or a namespace. It drops when they are rotated.
+pub fn entry_count(paths: &Paths, namespace: Option<&str>) -> u64 {
+    let id = machine_id(paths);
+    let name = namespace.map_or(id.clone(), |name| format!("{id}.{name}"));
+    let count = |dir: &str| {
+        let file = File::open(paths.at(dir).join(&name).join("system.journal")).ok()?;
+        let mut bytes = [0; 8];
+        file.read_exact_at(&mut bytes, ENTRY_COUNT_OFFSET).ok()?;
+        Some(u64::from_le_bytes(bytes))
+    };
+    [PERSISTENT, VOLATILE]
+        .into_iter()
+        .filter_map(count)
+        .fold(0, u64::saturating_add)
 }
 
 impl Journals {

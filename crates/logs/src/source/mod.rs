@@ -215,6 +215,16 @@ impl<W: Write + AsFd> Source<'_, W> {
             }
         }
 
+        problems.extend(self.main.hang(self.paths, None));
+        for (name, namespace) in &mut self.namespaces {
+            problems.extend(
+                namespace
+                    .journal
+                    .as_mut()
+                    .and_then(|journal| journal.hang(self.paths, Some(name))),
+            );
+        }
+
         let unusable = |error| format!("cannot use {}: {error}", spool::DIR);
         problems.extend(self.spool_error.as_ref().map(unusable));
         let report = report_with(self.paths, problems);

@@ -94,6 +94,13 @@ pub struct Progress {
     pub since: Option<SystemTime>,
 }
 
+impl Progress {
+    /// Whether a path is in the directory of the log, or in that to which the file was moved.
+    pub fn is_beside(&self, path: &Path) -> bool {
+        path.parent() == self.log.path.parent() || path.parent() == self.directory.as_deref()
+    }
+}
+
 /// A file that is being followed: its saved progress, and what only this process knows about it.
 pub struct Followed {
     pub progress: Progress,

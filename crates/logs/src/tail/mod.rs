@@ -179,6 +179,7 @@ impl Tailer {
     /// Returns false if files changed during the scan.
     fn scan(&mut self, found: &Found, problems: &mut Vec<String>) -> bool {
         let scan = Scan {
+            paths: &self.paths,
             files: &mut self.files,
             found,
             disks: &self.disks,

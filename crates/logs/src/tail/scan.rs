@@ -6,6 +6,7 @@
 //! scan has accounted for it, and *free* until then. A *mark* says how far a file has been read, and identifies that content.
 
 mod adopt;
+mod olddir;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, Metadata};
@@ -13,6 +14,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
+
+use dsau_base::sys::Paths;
 
 use super::content::{Content, HEAD, Mark, packer};
 use super::disks::Disks;
@@ -29,6 +32,7 @@ const REWRITE_PAUSE: Duration = Duration::from_secs(1);
 const COPY_SECONDS: i64 = 60;
 
 /// A regular file in a log directory.
+#[derive(Clone)]
 struct Entry {
     path: PathBuf,
     metadata: Metadata,
@@ -59,6 +63,7 @@ impl Entry {
 pub struct Changed;
 
 pub struct Scan<'a> {
+    pub paths: &'a Paths,
     pub files: &'a mut Vec<Followed>,
     pub found: &'a Found,
     pub disks: &'a Disks,
@@ -159,7 +164,7 @@ impl Scan<'_> {
             if let Some(log) = entry.log.as_ref()
                 && self.is_free(entry)
             {
-                self.adopt(entry, log, since.get(&log.path).copied())?;
+                self.adopt(entry, log, since.get(&log.path).copied(), &entries)?;
             }
         }
 
@@ -289,6 +294,8 @@ impl Scan<'_> {
         if let Some(metadata) = file.metadata() {
             if metadata.nlink() == 0 {
                 file.deleted.get_or_insert_with(Instant::now);
+                // It may have been moved and compressed since the last scan.
+                file.progress.directory = file.content.as_ref().and_then(Content::directory);
                 return Ok(false);
             }
 
@@ -388,7 +395,12 @@ impl Scan<'_> {
                 // A plain file: a rotation of this log, or the current file of another log to which this one was copied.
                 None => entry.is_rotation_of(&progress.log) || (entry.is_current() && !progress.rotated),
             };
-            if !may_have_it || !self.is_free(entry) || entry.path.parent() != progress.log.path.parent() {
+            // Outside of the log's directory, only the files of logs count. An archive may have thousands of others.
+            let is_near = match &entry.log {
+                Some(log) => *log == progress.log || progress.is_beside(&entry.path),
+                None => entry.path.parent() == progress.log.path.parent(),
+            };
+            if !may_have_it || !is_near || !self.is_free(entry) {
                 continue;
             }
             if entry.is_second_form(entries) {
@@ -435,11 +447,22 @@ impl Scan<'_> {
             return Ok(());
         }
 
+        // logrotate may have put its content into another directory.
+        let is_expected = mark.offset > 0 && !(progress.rotated && progress.complete);
+        let elsewhere = if is_expected {
+            olddir::rotations(self.paths, &progress)
+        } else {
+            Vec::new()
+        };
+        if self.find_content(index, &elsewhere)? {
+            return Ok(());
+        }
+
         // Before the file is given up, look through the free files of its log. One of them may show that nothing is lost, or that the file
         // can still be followed.
         let mut is_complete = progress.complete;
         let mut copy = None;
-        for entry in entries {
+        for entry in elsewhere.iter().chain(entries) {
             let is_renamed =
                 || mark.offset == 0 && former_names(&entry.path, Numbering::SuffixOrInfix).contains(&log.path);
             let belongs_to_log = || entry.log.as_ref() == Some(log) || is_renamed();

@@ -2,10 +2,13 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use dsau_base::sys::{Paths, lock};
+use nix::poll::{PollFd, PollFlags, poll};
+use nix::sys::stat::fstat;
 
 use crate::Error;
 use crate::report::Report;
@@ -63,6 +66,20 @@ impl StatusFile {
         // Without the lock the status counts as failed, whatever it says.
         let _ = spool::publish(&self.path, &report.to_json(), 0o644);
     }
+}
+
+/// The problem to report if journald has dropped the output of the running services.
+///
+/// Their streams survive a restart of journald, because systemd keeps them meanwhile. If journald is stopped or fails to start, they are
+/// all closed for good. clog_tail is such a service itself, so it looks at its own standard error; see `JOURNAL_STREAM` in systemd.exec(5).
+pub fn lost_output() -> Option<String> {
+    let stderr = io::stderr();
+    let stat = fstat(&stderr).ok()?;
+    let is_journal = std::env::var("JOURNAL_STREAM").ok()? == format!("{}:{}", stat.st_dev, stat.st_ino);
+    // Without requested events, poll(2) reports only that the other end is closed.
+    let mut stream = [PollFd::new(stderr.as_fd(), PollFlags::empty())];
+    let problem = "journald was stopped, so the services that ran then lose their output; reboot, or restart them and then clog_tail";
+    (is_journal && poll(&mut stream, 0u8) == Ok(1)).then(|| problem.to_string())
 }
 
 /// The status of clog_tail, as seen from another process.

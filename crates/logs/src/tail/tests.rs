@@ -387,6 +387,18 @@ impl Host {
         self.shell(line);
         self.collect();
     }
+
+    /// Takes steps that are separated by `|`, and then waits.
+    fn run(&mut self, steps: &str) {
+        for step in steps.split('|').map(str::trim) {
+            match step {
+                "wait" => self.wait(),
+                "stop" => self.tailer = None,
+                line => self.after(line),
+            }
+        }
+        self.wait();
+    }
 }
 
 #[test]
@@ -406,16 +418,103 @@ fn content_is_read_once_wherever_it_turns_up() {
         "mv app.log app.log.1; touch app.log | : | stop | echo two >>app.log; mv app.log app-2026.log; touch app.log",
     ] {
         let mut host = started();
-        for step in steps.split('|').map(str::trim) {
-            match step {
-                "wait" => host.wait(),
-                "stop" => host.tailer = None,
-                line => host.after(line),
-            }
-        }
-        host.wait();
+        host.run(steps);
         assert_eq!((host.lines.join(" "), host.losses), ("one two".into(), 0), "{steps}");
     }
+}
+
+/// A host whose logrotate has this `olddir`, and the directory `logs/old`.
+fn started_with_olddir(olddir: &str) -> Host {
+    let mut host = started();
+    host.after(&format!(
+        "mkdir -p old ../etc/logrotate.d; echo zero >old/app.log.0; old old/*; echo \"  olddir {olddir}\" >../etc/logrotate.d/app"
+    ));
+    host
+}
+
+#[test]
+fn copy_is_found_in_the_olddir() {
+    let unread_line = "echo two >>app.log; cp app.log old/app.log.1";
+    let line_after_copy = "cp app.log old/app.log.1; echo two >>app.log";
+    for (olddir, copy, is_read, compress) in [
+        ("old", unread_line, false, ":"),
+        ("$PWD/old/", unread_line, false, "gzip"),
+        ("old", line_after_copy, true, ":"),
+        ("old", line_after_copy, true, "gzip"),
+    ] {
+        let mut host = started_with_olddir(olddir);
+        host.shell(copy);
+        if is_read {
+            host.collect();
+        }
+        host.after(&format!("echo three >app.log; {compress} old/app.log.1"));
+        host.after("gzip -qf old/app.log.1 || :");
+        host.wait();
+        let result = (host.lines.join(" "), host.losses);
+        assert_eq!(result, ("one two three".into(), 0), "{copy}; {compress}");
+    }
+}
+
+#[test]
+fn olddir_hides_no_loss() {
+    for steps in [
+        "echo two >app.log",
+        "cp app.log old/app.log.1; old old/app.log.1; echo two >app.log",
+        "cp app.log old/app.log.2; touch -d '5 seconds ago' old/app.log.2; echo lost >old/app.log.1; echo two >app.log",
+    ] {
+        let mut host = started_with_olddir("old");
+        host.after(steps);
+        assert_eq!((host.lines.join(" "), host.losses), ("one two".into(), 1), "{steps}");
+    }
+}
+
+#[test]
+fn olddir_is_not_reached_through_the_link_of_a_user() {
+    let mut host = started_with_olddir("link");
+    host.shell("ln -s old link; [ $(id -u) != 0 ] || chown -h 1 link");
+    host.after("printf 'one\\nsecret\\n' >old/app.log.1; echo two >app.log");
+    assert_eq!(host.lines, ["one", "two"]);
+}
+
+#[test]
+fn rotation_that_is_compressed_in_a_followed_directory_is_not_repeated() {
+    for steps in [
+        "mv a/app.log b/app.log.1; gzip b/app.log.1; echo two >a/app.log",
+        "mv a/app.log b/app.log.1; echo two >a/app.log | : | stop | mv b/app.log.1 b/app.log.2; gzip b/app.log.2",
+    ] {
+        let mut host = Host::new("logs/*");
+        host.after("mkdir a b; touch b/other.log; echo one >a/app.log");
+        host.run(steps);
+        assert_eq!((host.lines.join(" "), host.losses), ("one two".into(), 0), "{steps}");
+    }
+}
+
+#[test]
+fn log_continues_after_an_edit_with_a_backup() {
+    for pattern in ["logs", "logs/*"] {
+        for steps in [
+            "sed -i.bak '$a 201' app.log",
+            "echo 201 >>app.log; sed -i.bak s/x/y/ app.log",
+            "stop | sed -i~ '$a 201' app.log",
+        ] {
+            let mut host = Host::new(pattern);
+            host.after("seq 200 >app.log");
+            host.run(&format!("{steps} | echo 202 >>app.log"));
+            assert_eq!((host.lines.len(), host.losses), (202, 0), "{pattern}: {steps}");
+        }
+    }
+}
+
+#[test]
+fn equal_lines_beside_a_backup_are_read() {
+    let mut host = started();
+    host.after("mv app.log app.log.old; echo one >app.log");
+    assert_eq!(host.lines, ["one", "one"]);
+
+    let mut host = Host::new("logs");
+    host.after("seq 200 >app.log");
+    host.after("mv app.log app.log.old; sleep 0.05; seq 200 >app.log");
+    assert_eq!(host.lines.len(), 400);
 }
 
 #[test]

@@ -2,11 +2,12 @@
 //!
 //! Copies come from `copytruncate` of logrotate(8), which first copies a log and then truncates it.
 
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime};
 
 use super::{Changed, Entry, Scan};
-use crate::tail::content::{Content, Mark, packer};
+use crate::tail::content::{Content, HEAD, Mark, packer};
 use crate::tail::file::{Followed, identity, parent_identity, stamp};
 use crate::tail::logs::{Numbering, TextLog, former_names};
 
@@ -49,7 +50,13 @@ impl Scan<'_> {
     }
 
     /// Starts to follow a file, takes it as read, or leaves it for a later scan. For `since`, see [`crate::tail::file::Progress::since`].
-    pub(super) fn adopt(&mut self, entry: &Entry, log: &TextLog, since: Option<SystemTime>) -> Result<(), Changed> {
+    pub(super) fn adopt(
+        &mut self,
+        entry: &Entry,
+        log: &TextLog,
+        since: Option<SystemTime>,
+        entries: &[Entry],
+    ) -> Result<(), Changed> {
         // The setting that names the log, and when an earlier scan first saw that setting. `began` is `None` for a new setting.
         let setting = self
             .found
@@ -141,6 +148,8 @@ impl Scan<'_> {
             file.progress.mark = content.end_of_last_line().map_err(|_| Changed)?;
         } else if let Some(mark) = self.known_start(entry, log)? {
             file.progress.mark = mark;
+        } else if let Some(mark) = self.shared_with_backup(entry, &mut content, entries) {
+            file.progress.mark = mark;
         }
         self.files.push(file);
         self.attach(self.files.len() - 1, entry, content);
@@ -182,6 +191,50 @@ impl Scan<'_> {
         Ok(None)
     }
 
+    /// If a current file is a copy of the log's previous file, which is kept as a backup, returns how far the two agree. These lines are
+    /// read in the backup.
+    ///
+    /// An editor, such as `sed -i.bak`, writes the copy first and then renames the original. A program that logs the same lines again
+    /// begins after the rename. File times are too coarse to show that for a few short lines, so those are read again.
+    fn shared_with_backup(&mut self, entry: &Entry, content: &mut Content, entries: &[Entry]) -> Option<Mark> {
+        let log = entry.log.as_ref().filter(|_| entry.is_current())?;
+        let is_backup = |other: &&Entry| {
+            let suffix = other
+                .path
+                .as_os_str()
+                .as_bytes()
+                .strip_prefix(log.path.as_os_str().as_bytes());
+            if suffix.is_none_or(<[u8]>::is_empty) || other.is_rotation_of(log) {
+                return false;
+            }
+            let ctime = Duration::new(
+                other.metadata.ctime().unsigned_abs(),
+                other.metadata.ctime_nsec() as u32,
+            );
+            let renamed = SystemTime::UNIX_EPOCH + ctime;
+            entry.metadata.modified().is_ok_and(|written| written <= renamed)
+                || entry.metadata.created().is_ok_and(|created| created < renamed)
+        };
+
+        for backup in entries.iter().filter(is_backup) {
+            let is_open =
+                |file: &&mut Followed| file.metadata().as_ref().map(identity) == Some(identity(&backup.metadata));
+            let Some(file) = self.files.iter_mut().find(is_open) else {
+                continue;
+            };
+            // The backup may have lines that are not read yet. If its program still writes to it, the copy lacks some of them.
+            let ends = [file.content.as_mut()?.end_of_last_line(), content.end_of_last_line()];
+            let read = file.progress.mark.clone();
+            let least = read.offset.max(HEAD as u64);
+            for mark in ends.into_iter().flatten().chain([read]) {
+                if mark.offset >= least && content.has(&mark) && file.content.as_mut()?.has(&mark) {
+                    return Some(mark);
+                }
+            }
+        }
+        None
+    }
+
     /// Checks whether a file is so far a copy of an open file, as between the two steps of copytruncate.
     ///
     /// * `None`: the file is no copy, and can be adopted.
@@ -200,11 +253,11 @@ impl Scan<'_> {
         let needs_end = !content.is_packed() || start.first() == Some(&0);
         let end = if needs_end { content.last_mark().ok() } else { None };
         for file in self.files.iter_mut() {
-            // The original is a file of the same log, or of another log in the same directory that begins with the same bytes.
+            // The original is a file of the same log, or one in the same directory that begins with the same bytes.
             let file_log = &file.progress.log;
             let head = &file.progress.mark.head;
             let begins_alike = !head.is_empty() && head.iter().zip(&start).all(|(one, two)| one == two);
-            let may_be_original = file_log == log || (file_log.path.parent() == log.path.parent() && begins_alike);
+            let may_be_original = file_log == log || (file.progress.is_beside(&entry.path) && begins_alike);
             if !may_be_original {
                 continue;
             }
