@@ -26,3 +26,34 @@ fn every_node_has_the_events_of_the_others() {
         }
     });
 }
+
+#[test]
+#[ignore = "takes minutes; run with --ignored"]
+fn failure_is_shown_whole_and_ends_with_its_package() {
+    LAB.with(|lab| {
+        let log = format!("/root/{}.log", "x".repeat(150));
+        let create = "cmapplyconf -f -P /root/again.conf";
+        lab.ok(
+            "n1",
+            &format!("cd /root; (sed s/new/again/ new.conf; echo SCRIPT_LOG_FILE {log}) >again.conf; {create}"),
+        );
+        lab.ok("n2", "touch /run/fail-again");
+        refused(lab, "n1", "cmrunpkg -n n2 again", &log);
+        lab.wait("n3", &format!("cmviewcl 2>&1 | grep 'failed on n2: .*{log}'"));
+
+        lab.ok("n2", "rm /run/fail-again");
+        lab.ok(
+            "n1",
+            &format!("cmmodpkg -d -n n3 again && cmdeleteconf -f -p again && {create}"),
+        );
+        lab.wait(
+            "n1",
+            "[ $(cmviewcl -f line -p again | grep -c '^node:.*switching=enabled') = 3 ]",
+        );
+        lab.ok(
+            "n1",
+            "cmrunpkg -n n3 again && cmhaltpkg again && cmdeleteconf -f -p again",
+        );
+        actions(lab, "n1");
+    });
+}

@@ -52,6 +52,16 @@ impl Engine<'_> {
         self.node_attribute(&attributes::owner(package), node, None)
     }
 
+    /// Removes what a deleted package of this name has left on the running nodes. The other nodes lose it when they start.
+    pub(crate) fn forget_package(&self, package: &str, state: &EngineState) -> Result<(), EngineError> {
+        let names = attributes::leftovers(package);
+        for (node, name) in state.attributes.keys().filter(|(_, name)| names.contains(name)) {
+            self.permanent_attribute(name, node, None)?;
+            self.node_attribute(name, node, None)?;
+        }
+        Ok(())
+    }
+
     /// Enables all packages on a node that has left the cluster, and starts again.
     pub(crate) fn lift_bans(&self, node: &str) -> Result<(), EngineError> {
         let prefix = attributes::disabled("");

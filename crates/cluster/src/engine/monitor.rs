@@ -185,7 +185,8 @@ impl EngineState {
             ("", "stop") => "its halt script failed",
             // The text of `crm_resource --fail`.
             ("" | "Simulated failure", _) => reported.unwrap_or("a service has failed"),
-            (reason, _) => reason,
+            (reason, _) if reason.len() < attributes::LONG_REASON => reason,
+            (cut, _) => reported.filter(|whole| whole.starts_with(cut)).unwrap_or(cut),
         })
     }
 

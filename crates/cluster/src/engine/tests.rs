@@ -65,6 +65,41 @@ fn disabled_switching_is_read_from_constraints() {
 }
 
 #[test]
+fn only_the_attributes_of_a_deleted_package_are_removed() {
+    let mut state = EngineState::default();
+    for (node, package) in [("h1", "a"), ("h2", "a-b")] {
+        let key = (node.to_string(), attributes::disabled(package));
+        state.attributes.insert(key, "1".into());
+    }
+    let runner = Recorded::new(&[]);
+    Engine::new(&runner).forget_package("a", &state).unwrap();
+    assert_eq!(
+        *runner.ran.borrow(),
+        [
+            "crm_attribute --node h1 --name sg-off-a --lifetime forever --delete",
+            "attrd_updater --name sg-off-a --node h1 --delete"
+        ]
+    );
+}
+
+#[test]
+fn reason_that_pacemaker_has_cut_is_completed() {
+    let whole = "cannot start the unit; ".repeat(10);
+    let cut = &whole[..128];
+    for (reason, reported, expected) in [
+        (cut, &*whole, &*whole),
+        (cut, "other", cut),
+        ("cannot", &whole, "cannot"),
+    ] {
+        let mut state = parse(include_str!("recorded/failed.xml")).unwrap();
+        state.failures[0].reason = reason.into();
+        let key = ("h2".to_string(), attributes::failure_reason("A"));
+        state.attributes.insert(key, reported.into());
+        assert_eq!(state.failure_reason("A", "h2"), Some(expected));
+    }
+}
+
+#[test]
 fn enabling_enabled_switching_is_no_error() {
     let runner = Recorded::new(&[("cibadmin --delete", NO_SUCH, "")]);
     Engine::new(&runner).set_switching("a", true).unwrap();

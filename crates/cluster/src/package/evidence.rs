@@ -11,7 +11,7 @@ use std::path::Path;
 /// The most that is read of a script or a log.
 const MAX_BYTES: u64 = 4 << 20;
 /// The most characters that are quoted from an error in a log.
-const MAX_ERROR: usize = 200;
+const MAX_ERROR: usize = 1000;
 
 /// The text of a regular file from `offset` on; empty if it cannot be read.
 pub(super) fn read_from(path: &Path, offset: u64) -> String {

@@ -30,6 +30,14 @@ pub(super) fn failure_reason(parameters: &Parameters, why: Option<&str>) {
     set_attribute(parameters, &attributes::failure_reason(&parameters.package), why);
 }
 
+/// Publishes why an action has failed, if Pacemaker would cut that off.
+pub(super) fn long_reason(parameters: &Parameters, state: &StateDir, why: &str) {
+    if why.len() >= attributes::LONG_REASON {
+        failure_reason(parameters, Some(why));
+        let _ = state.save(REPORTED, &true);
+    }
+}
+
 /// Sets or deletes the node attribute `sg-modfail-PACKAGE`: why the last change of the running package failed.
 pub(super) fn change_failure(parameters: &Parameters, why: Option<&str>) {
     set_attribute(parameters, &attributes::failed_modification(&parameters.package), why);

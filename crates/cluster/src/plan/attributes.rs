@@ -19,6 +19,9 @@ pub const REJOINED: &str = "sg-rejoined";
 /// Why the units of packages can start outside of them on this node.
 pub const UNGUARDED: &str = "sg-unguarded";
 
+/// Pacemaker keeps about 128 bytes of the exit reason of an action. From this many on, [`failure_reason`] has the whole text.
+pub const LONG_REASON: usize = 120;
+
 /// The package runs on this node.
 pub fn owner(package: &str) -> String {
     format!("sg-own-{package}")
@@ -39,7 +42,7 @@ pub fn starting(package: &str) -> String {
     format!("sg-starting-{package}")
 }
 
-/// Why the package has failed. `crm_resource --fail` cannot pass a reason.
+/// Why the package has failed. `crm_resource --fail` cannot pass a reason, and that of an action is cut; see [`LONG_REASON`].
 pub fn failure_reason(package: &str) -> String {
     format!("sg-why-{package}")
 }
@@ -52,4 +55,9 @@ pub fn failed_modification(package: &str) -> String {
 /// What is wrong with a package on this node although it runs. cmviewcl(8) shows it as a warning.
 pub fn warning(package: &str) -> String {
     format!("sg-warn-{package}")
+}
+
+/// The attributes of a package that can outlast its halt, and so its deletion.
+pub fn leftovers(package: &str) -> [String; 5] {
+    [disabled, permit, failure_reason, failed_modification, warning].map(|name| name(package))
 }

@@ -368,6 +368,21 @@ fn script_with_a_missing_interpreter_fails_the_start() {
 }
 
 #[test]
+fn long_reason_is_published_until_the_next_start() {
+    let node = Node::new();
+    let name = "x".repeat(130);
+    let script = node.path(&name).display().to_string();
+    let node = node.with("run_script", &script);
+    let (_, reason) = node.run("start");
+    assert!(reason.contains(&name), "{reason}");
+    assert!(node.read("told").contains(&format!("sg-why-csync --update {reason}\n")));
+
+    node.script(&name, "#!/bin/sh\n");
+    assert_eq!(node.status("start"), 0);
+    assert!(node.read("told").contains("sg-why-csync --delete"));
+}
+
+#[test]
 fn failed_halt_blocks_until_it_succeeds() {
     let node = Node::new();
     assert_eq!(node.status("start"), 0);

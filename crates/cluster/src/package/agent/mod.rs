@@ -147,6 +147,14 @@ impl Agent {
 
     /// Runs the run script, unless the package is up already.
     pub fn start(&self, cluster: &dyn ClusterChecks) -> Result<(), ActionFailure> {
+        self.try_start(cluster).inspect_err(|failure| self.publish(failure))
+    }
+
+    fn publish(&self, failure: &ActionFailure) {
+        report::long_reason(&self.parameters, &self.state, &failure.why);
+    }
+
+    fn try_start(&self, cluster: &dyn ClusterChecks) -> Result<(), ActionFailure> {
         let lock = self.state.lock()?;
         match self.state.read()? {
             Some(record) if record.phase == Phase::Up && self.check_services().is_ok() => return Ok(()),
@@ -290,7 +298,7 @@ impl Agent {
             } else {
                 HaltReason::Automatic
             };
-            self.halt(&lock, reason)?;
+            self.halt(&lock, reason).inspect_err(|failure| self.publish(failure))?;
         }
         report::owns(&self.parameters, false);
         Ok(())
