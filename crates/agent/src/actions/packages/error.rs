@@ -1,6 +1,7 @@
 //! Why a rule of `packages:` fails.
 
 use std::io;
+use std::path::PathBuf;
 
 use bstr::{BString, ByteSlice};
 
@@ -39,10 +40,11 @@ pub(super) enum PackageError {
     #[error("version {0} not found in the package lists")]
     NoVersion(String),
     #[error(
-        "cannot fetch the package list of the repository at {0}, which may have another version; \
-         repair or remove that repository, or set version= with cmp=eq"
+        "cannot fetch the package list of a repository in {}, which may have another version; \
+         repair or remove that repository, or set version= with cmp=eq",
+        .0.display()
     )]
-    NoList(BString),
+    NoList(PathBuf),
     #[error("installing it would remove {0}; set allowremove=true to allow this")]
     WouldRemove(String),
     #[error("this would {effect} {package}, which the rule at {pos} {demand}")]

@@ -1,6 +1,6 @@
 //! The front ends of the package systems: programs that fetch and install packages with everything they depend on.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bstr::{BString, ByteSlice};
 
@@ -70,10 +70,10 @@ impl Frontend {
         words(&[&[self.program()], arguments].concat())
     }
 
-    /// The file and line of a repository whose package list this host has never fetched. Only apt can tell.
-    pub fn repository_without_list(self) -> Result<Option<BString>, PackageError> {
+    /// The files that name a repository whose package list this host has never fetched. Only apt can tell.
+    pub fn sources_without_list(self) -> Result<Vec<PathBuf>, PackageError> {
         if self != Frontend::Apt {
-            return Ok(None);
+            return Ok(Vec::new());
         }
 
         // The address of a repository is left out, because it may have a password.
@@ -83,8 +83,13 @@ impl Frontend {
         };
         let fetched = list(&[])?.lines;
         let configured = list(&["--no-release-info"])?.lines;
-        let mut missing = configured.iter().filter(|line| !fetched.contains(line));
-        Ok(missing.find_map(|line| Some(line.split_once_str("\t")?.0.into())))
+        let file_of = |line: &BString| {
+            let (file_and_line, _) = line.split_once_str("\t")?;
+            let (file, _) = file_and_line.rsplit_once_str(":")?;
+            Some(file.to_path_lossy().into_owned())
+        };
+        let missing = configured.iter().filter(|line| !fetched.contains(line));
+        Ok(missing.filter_map(file_of).collect())
     }
 
     /// A command that repairs what a failure complains about: the remains of an installation that was interrupted.

@@ -14,7 +14,7 @@ use super::planner::{Forecast, Planner, Prepared};
 use super::rule::{Comparison, PackageAction, PackageRule};
 use super::subprocess;
 use super::system::{Operation, PackageSystem};
-use crate::changes::undo::PackageOwners;
+use crate::changes::undo::{PackageOwners, UndoStore};
 use crate::commands::launch::label;
 use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
@@ -115,7 +115,8 @@ impl Transaction<'_, '_> {
     }
 
     /// After a failed refresh the old lists serve, but a new repository has none. A package from another repository would meet its rule for
-    /// good, so none is installed meanwhile, unless the rule leaves no choice of its version.
+    /// good, so none is installed meanwhile, unless the rule leaves no choice of its version. Only repositories that the agent has added
+    /// count, because a system may come with one that never works, such as a vendor's for paying customers.
     fn check_lists(&self, frontend: Option<Frontend>, rules: &[&PackageRule]) -> Result<(), PackageError> {
         let has_failed = |frontend: &Frontend| self.history.failed_remedies.contains(&frontend.refresh());
         let Some(frontend) = frontend.filter(has_failed) else {
@@ -126,13 +127,18 @@ impl Transaction<'_, '_> {
             rule.target().is_none_or(|target| target.comparison != Comparison::Eq)
                 && rule.state(self.database).is_ok_and(|state| state.versions.is_empty())
         };
-        if self.operation == Operation::Install
-            && rules.iter().any(leaves_choice)
-            && let Some(repository) = frontend.repository_without_list()?
-        {
-            return Err(PackageError::NoList(repository));
+        if self.operation != Operation::Install || !rules.iter().any(leaves_choice) {
+            return Ok(());
         }
-        Ok(())
+
+        let store = UndoStore::open(&self.run.query.paths.state()).ok().flatten();
+        let written = store.and_then(|store| store.changed_paths(None).ok());
+        let written = written.unwrap_or_default();
+        let mut sources = frontend.sources_without_list()?.into_iter();
+        match sources.find(|file| written.contains(file)) {
+            Some(file) => Err(PackageError::NoList(file)),
+            None => Ok(()),
+        }
     }
 
     fn package_command(&self) -> Result<PackageCommand, PackageError> {
