@@ -206,7 +206,7 @@ archive:
 	rm -rf $(PACKAGES)/archive
 
 image: deb
-	pkg/image $(PACKAGES)/dsau_$(VERSION)-*.deb $(PACKAGES)/dsau-$(VERSION)-image-$(MACHINE).tar.gz
+	pkg/image $(PACKAGES)/dsau_$(VERSION)-*.deb $(PACKAGES)/dsau-$(VERSION)-image-$(MACHINE).tar.xz
 
 release:
 	MAKE='$(MAKE)' pkg/release $(VERSION) $(TARGET)
