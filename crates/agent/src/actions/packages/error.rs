@@ -1,7 +1,6 @@
 //! Why a rule of `packages:` fails.
 
 use std::io;
-use std::path::PathBuf;
 
 use bstr::{BString, ByteSlice};
 
@@ -39,12 +38,6 @@ pub(super) enum PackageError {
     Unknown,
     #[error("version {0} not found in the package lists")]
     NoVersion(String),
-    #[error(
-        "cannot fetch the package list of a repository in {}, which may have another version; \
-         repair or remove that repository, or set version= with cmp=eq",
-        .0.display()
-    )]
-    NoList(PathBuf),
     #[error("installing it would remove {0}; set allowremove=true to allow this")]
     WouldRemove(String),
     #[error("this would {effect} {package}, which the rule at {pos} {demand}")]

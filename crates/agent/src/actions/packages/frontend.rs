@@ -1,6 +1,6 @@
 //! The front ends of the package systems: programs that fetch and install packages with everything they depend on.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
@@ -68,28 +68,6 @@ impl Frontend {
             Frontend::Microdnf => &["clean", "all"],
         };
         words(&[&[self.program()], arguments].concat())
-    }
-
-    /// The files that name a repository whose package list this host has never fetched. Only apt can tell.
-    pub fn sources_without_list(self) -> Result<Vec<PathBuf>, PackageError> {
-        if self != Frontend::Apt {
-            return Ok(Vec::new());
-        }
-
-        // The address of a repository is left out, because it may have a password.
-        let list = |options: &[&str]| {
-            let command = [APT_GET, "indextargets", "--format", "$(SOURCESENTRY)\t$(RELEASE)"];
-            capture(words(&[&command, options, &["Created-By: Packages"]].concat()))
-        };
-        let fetched = list(&[])?.lines;
-        let configured = list(&["--no-release-info"])?.lines;
-        let file_of = |line: &BString| {
-            let (file_and_line, _) = line.split_once_str("\t")?;
-            let (file, _) = file_and_line.rsplit_once_str(":")?;
-            Some(file.to_path_lossy().into_owned())
-        };
-        let missing = configured.iter().filter(|line| !fetched.contains(line));
-        Ok(missing.filter_map(file_of).collect())
     }
 
     /// A command that repairs what a failure complains about: the remains of an installation that was interrupted.

@@ -1,6 +1,6 @@
 //! Calls a package manager for several rules: refreshes its lists, repairs what keeps it from working, and reports what it changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bstr::{BString, ByteSlice};
 
@@ -11,10 +11,10 @@ use super::lock::LockWait;
 use super::package_command::PackageCommand;
 use super::plan::Step;
 use super::planner::{Forecast, Planner, Prepared};
-use super::rule::{Comparison, PackageAction, PackageRule};
+use super::rule::{PackageAction, PackageRule};
 use super::subprocess;
 use super::system::{Operation, PackageSystem};
-use crate::changes::undo::{PackageOwners, UndoStore};
+use crate::changes::undo::PackageOwners;
 use crate::commands::launch::label;
 use crate::reporting::event::ChangeKind;
 use crate::{Level, Run};
@@ -30,8 +30,6 @@ pub(super) struct History {
     /// The remedies that have run: commands that repair the database or refresh the package lists. Each is stored with the number of
     /// changes in `reported` at its end, which tells later whether a package has changed since.
     remedies: BTreeMap<Vec<BString>, usize>,
-    /// The remedies whose last run has failed.
-    failed_remedies: BTreeSet<Vec<BString>>,
     /// The changes that have been reported so far.
     reported: Vec<Step>,
     forecasts: BTreeMap<PackageSystem, Forecast>,
@@ -94,7 +92,6 @@ impl Transaction<'_, '_> {
         }
 
         loop {
-            self.check_lists(frontend, rules)?;
             let result = self.prepare(rules).and_then(|prepared| self.execute(prepared));
             // While a rule is not met, look for a remedy and try again. If the command has succeeded, only outdated package lists can be
             // the cause, so the remedy is a refresh. If it has failed, its output may point to a specific remedy; otherwise a refresh is
@@ -114,33 +111,6 @@ impl Transaction<'_, '_> {
         }
     }
 
-    /// After a failed refresh the old lists serve, but a new repository has none. A package from another repository would meet its rule for
-    /// good, so none is installed meanwhile, unless the rule leaves no choice of its version. Only repositories that the agent has added
-    /// count, because a system may come with one that never works, such as a vendor's for paying customers.
-    fn check_lists(&self, frontend: Option<Frontend>, rules: &[&PackageRule]) -> Result<(), PackageError> {
-        let has_failed = |frontend: &Frontend| self.history.failed_remedies.contains(&frontend.refresh());
-        let Some(frontend) = frontend.filter(has_failed) else {
-            return Ok(());
-        };
-
-        let leaves_choice = |rule: &&PackageRule| {
-            rule.target().is_none_or(|target| target.comparison != Comparison::Eq)
-                && rule.state(self.database).is_ok_and(|state| state.versions.is_empty())
-        };
-        if self.operation != Operation::Install || !rules.iter().any(leaves_choice) {
-            return Ok(());
-        }
-
-        let store = UndoStore::open(&self.run.query.paths.state()).ok().flatten();
-        let written = store.and_then(|store| store.changed_paths(None).ok());
-        let written = written.unwrap_or_default();
-        let mut sources = frontend.sources_without_list()?.into_iter();
-        match sources.find(|file| written.contains(file)) {
-            Some(file) => Err(PackageError::NoList(file)),
-            None => Ok(()),
-        }
-    }
-
     fn package_command(&self) -> Result<PackageCommand, PackageError> {
         PackageCommand::of(self.database.system, &self.run.query, self.operation)
     }
@@ -157,11 +127,6 @@ impl Transaction<'_, '_> {
             words: words.clone(),
             steps: None,
         });
-        if result.is_ok() {
-            self.history.failed_remedies.remove(&words);
-        } else {
-            self.history.failed_remedies.insert(words.clone());
-        }
         self.history.remedies.insert(words, self.history.reported.len());
         match result {
             Err(PackageError::Command(output)) => self.run.effects.report.say(Level::Silent, output),

@@ -237,28 +237,6 @@ fn dnf_needs_no_color_option() {
 }
 
 #[test]
-fn repository_without_a_list_stops_installations() {
-    let script = r#"use_apt; package app 1; package pinned 1; package tool 1; index
-        mkdir "$work/vendor"; (repo=$work/vendor; package app 2; index); mv "$work/vendor" "$work/away"
-        mkdir /etc/apt/sources.list.d; echo "deb [trusted=yes] copy:$work/vendor ./" >"$work/list"
-        sequence='copy packages'
-        agent "app action=install
-               pinned action=install version=1-1 cmp=eq
-               copy: $work/list dest=/etc/apt/sources.list.d/vendor.list"; installed
-        mv "$work/away" "$work/vendor"
-        agent 'app action=install'; installed
-        rm -r "$work/vendor"; echo "deb [trusted=yes] copy:$work/never ./" >>/etc/apt/sources.list
-        agent 'tool action=install'; installed"#;
-    let Some(said) = run(&["apt-get"], script) else { return };
-    said.has(&[
-        "package app: cannot fetch the package list of a repository in /etc/apt/sources.list.d/vendor.list",
-        "status 1\ninstalled: pinned=1\n",
-        "status 0\ninstalled: app=2 pinned=1\n",
-        "status 0\ninstalled: app=2 pinned=1 tool=1\n",
-    ]);
-}
-
-#[test]
 fn zypper_waits_for_its_lock_and_a_dead_repository_is_no_failure() {
     let script = r#"use_rpm zypper; package app 1; index
         printf '[dead]\nbaseurl=file:///absent\nautorefresh=1\n' >/etc/zypp/repos.d/dead.repo
