@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{CSYNC, Site};
 use dsau_agent::package_files::{Cause, Listing, Side, Watched};
 use dsau_base::rcconf::{RcFile, UnknownLines};
-use dsau_base::sys::{Paths, clock, lock};
+use dsau_base::sys::{Paths, lock};
 use dsau_cluster::engine::{EngineState, running_on};
 use dsau_cluster::local_node::this_node;
 use dsau_cluster::model::{PackageConfig, PackageType, ServiceCommand};
@@ -36,13 +36,10 @@ use dsau_wizard::csync::equipment::{self, Need, Shortfall};
 const SETTINGS: &str = "/etc/rc.config.d/cmcluster";
 /// In seconds: the clocks of the nodes differ, so a push is taken to have begun this much earlier than any node says.
 const SKEW: i64 = 3;
-/// In seconds: how long a change may take from one node to the next. The nodes know neither the batches of a master outside the
-/// cluster, nor the scheduled runs to come.
-const DELIVERY_TIME: i64 = 15 * 60;
 /// How many files one warning names.
 const MAX_NAMED: usize = 5;
 
-/// Whether to warn of differences in files that may still be on their way to a node.
+/// Whether to warn of differences in files that a push or an agent run is still delivering.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Arriving {
     Excused,
@@ -75,32 +72,6 @@ struct Inventory {
     master: Vec<Shortfall>,
     unreachable: port::Failures,
     busy_since: Option<i64>,
-}
-
-/// Since when a file must have changed for its difference to cause no warning, in seconds since the epoch.
-#[derive(Clone, Copy, Default)]
-struct Excuses {
-    any_cause: Option<i64>,
-    /// For a node that has only not got the change yet.
-    behind: Option<i64>,
-}
-
-impl Excuses {
-    fn new(busy_since: Option<i64>, now: i64) -> Self {
-        let any_cause = busy_since.map(|start| start - SKEW);
-        Excuses {
-            any_cause,
-            behind: any_cause.into_iter().chain([now - DELIVERY_TIME]).min(),
-        }
-    }
-
-    /// [`Listing::differences`] without the excused ones.
-    fn differences(self, standby: &Listing, owner: &Listing) -> Option<BTreeMap<(Side, Cause), Vec<String>>> {
-        let mut found = standby.differences(owner, self.behind)?;
-        let others = standby.differences(owner, self.any_cause)?;
-        found.extend(others.into_iter().filter(|((_, cause), _)| *cause != Cause::Behind));
-        Some(found)
-    }
 }
 
 /// The start of the push or run that is under way on this node, in seconds since the epoch.
@@ -237,9 +208,9 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
     // Files that have changed since the start of a running push may still be on their way to the other nodes, and are excused.
     // A push may begin or end while the files are read, so the earliest start in either round counts.
     let starts = inventories.values().filter_map(|inventory| inventory.busy_since);
-    let excuses = match arriving {
-        Arriving::Excused => Excuses::new(starts.chain(needs.busy_since).min(), clock::seconds()),
-        Arriving::Reported => Excuses::default(),
+    let since = match arriving {
+        Arriving::Excused => starts.chain(needs.busy_since).min().map(|start| start - SKEW),
+        Arriving::Reported => None,
     };
 
     // Compare the files of each standby with those of the owner. For the master, also report what any node lacks.
@@ -255,7 +226,7 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
                 && let Some(standby_files) = files(node)
                 && let Some(owner_files) = files(&owner)
             {
-                for trouble in stale_files(name, (node, standby_files), (&owner, owner_files), excuses) {
+                for trouble in stale_files(name, (node, standby_files), (&owner, owner_files), since) {
                     troubles.push(Trouble {
                         is_advisory: true,
                         ..trouble
@@ -280,11 +251,16 @@ pub(super) fn troubles(site: &Site, nodes: &ClusterNodes, state: &EngineState, a
 
 /// Compares the files of a standby with those of the owner, and returns one warning for each cause of differences. `standby` and `owner`
 /// are each the name of the node and its files.
-fn stale_files(package: &str, standby: (&str, &Listing), owner: (&str, &Listing), excuses: Excuses) -> Vec<Trouble> {
+fn stale_files(
+    package: &str,
+    standby: (&str, &Listing),
+    owner: (&str, &Listing),
+    busy_since: Option<i64>,
+) -> Vec<Trouble> {
     let ignore = format!("READINESS_IGNORE in {SETTINGS}");
     let (standby_name, standby_files) = standby;
     let (_, owner_files) = owner;
-    let Some(differences) = excuses.differences(standby_files, owner_files) else {
+    let Some(differences) = standby_files.differences(owner_files, busy_since) else {
         let why = "the watched files are too many or too large to be compared";
         return vec![Trouble::not_ready(
             standby_name,
@@ -351,40 +327,4 @@ fn stale_files(package: &str, standby: (&str, &Listing), owner: (&str, &Listing)
             .of_package(package)
     };
     differences.into_iter().map(trouble).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// A node whose only file has last changed at `time`. Without `is_provided`, that was an edit.
-    fn node(revision: u64, time: i64, is_provided: bool) -> Listing {
-        let provision = is_provided.then(|| json!({"origin": "All", "revisions": [revision.to_string()]}));
-        let file = json!({"digest": time.to_string(), "access": "", "provision": provision, "is_managed": true});
-        let listing = json!({"files": {"/a": file}, "changes": {"/a": time}, "revision": revision});
-        serde_json::from_value(listing).unwrap()
-    }
-
-    #[test]
-    fn node_has_time_to_get_a_change() {
-        let causes = |excuses: Excuses, standby: &Listing, owner: &Listing| {
-            Vec::from_iter(excuses.differences(standby, owner).unwrap().into_keys())
-        };
-        let old = node(1, 0, true);
-        let new = node(2, 5000, true);
-        let soon = Excuses::new(None, 5060);
-        let late = Excuses::new(None, 5001 + DELIVERY_TIME);
-
-        assert_eq!(causes(soon, &old, &new), []);
-        assert_eq!(causes(soon, &new, &old), []);
-        assert_eq!(causes(late, &old, &new), [(Side::Standby, Cause::Behind)]);
-        assert_eq!(causes(Excuses::new(Some(4990), 9000), &old, &new), []);
-        assert_eq!(causes(Excuses::default(), &new, &old), [(Side::Owner, Cause::Behind)]);
-        assert_eq!(
-            causes(soon, &node(2, 5010, false), &new),
-            [(Side::Standby, Cause::Edited)]
-        );
-    }
 }
