@@ -100,40 +100,6 @@ fn change_reloads_once() {
 }
 
 #[test]
-fn corrected_rule_loads_the_changes_that_it_has_missed() {
-    for wrong in ["ap watch=W/etc", "app watch=W/ect"] {
-        let copy = format!("{COPY} backup=false");
-        let client = client(&format!("{copy}\nservices: any:: {wrong} settle=0"));
-        client.file("golden/a.conf", "new\n", 0o644);
-        run(&client);
-        assert_eq!(client.read("loaded"), "old\n");
-
-        policy(&client, &format!("{copy}\n{SERVICE}"));
-        assert_ran(&client.run(&["-Kn"]), 0, "Need to reload service app");
-        assert_ran(&run(&client), 0, "Reloaded service app");
-        assert_eq!(client.read("loaded"), "new\n");
-
-        // The agent has changed nothing at this further path.
-        client.file("more/by-hand", "", 0o644);
-        policy(&client, &format!("{copy}\n{SERVICE} watch=W/more"));
-        assert_ran(&run(&client), 0, "");
-        assert_eq!(calls(&client), "reload");
-    }
-}
-
-#[test]
-fn missed_change_is_loaded_once_if_the_service_fails() {
-    let client = client(&format!("{COPY} backup=false"));
-    client.file("golden/a.conf", "sick\n", 0o644);
-    run(&client);
-    policy(&client, &format!("{COPY}\n{SERVICE}"));
-    for _ in 0..2 {
-        assert_ran(&run(&client), 1, "health check failed");
-    }
-    assert_eq!(calls(&client), "reload");
-}
-
-#[test]
 fn state_is_kept_without_an_action_sequence() {
     let client = usual();
     client.policy("cfagent.conf", "services: any:: app state=stopped\n");

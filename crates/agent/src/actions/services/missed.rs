@@ -36,11 +36,10 @@ pub(super) fn owe_reload(run: &Run<'_>, spec: &Spec, watch: &mut Watch) -> io::R
         (watch.record.owed, watch.record.is_reload_enough) = (owed, is_reload_enough);
         return Ok(());
     }
-    watch.update(|record| (record.owed, record.is_reload_enough) = (owed, is_reload_enough))?;
-    AcceptedChecks::note_watched(watch.journal.dir(), &spec.watch)
+    watch.update(|record| (record.owed, record.is_reload_enough) = (owed, is_reload_enough))
 }
 
-/// `None` if the rule watches nothing new, if the service is not running, or if that or the undo logs cannot be read.
+/// `None` if the rule watches nothing new, if systemd does not run the service, or if its state or the undo logs cannot be read.
 fn missed_paths(run: &Run<'_>, spec: &Spec, watch: &Watch) -> Option<BTreeSet<PathBuf>> {
     let paths = run.query.paths;
     let earlier = AcceptedChecks::read(watch.journal.dir()).map(|checks| checks.watch);
@@ -56,8 +55,8 @@ fn missed_paths(run: &Run<'_>, spec: &Spec, watch: &Watch) -> Option<BTreeSet<Pa
         return None;
     }
     // A start script does not tell when its daemon has read the files.
-    let age = status.changed_at.map(|at| monotonic_now().saturating_sub(at));
-    let loaded_at = age.and_then(|age| SystemTime::now().checked_sub(age));
+    let age = monotonic_now().saturating_sub(status.changed_at?);
+    let loaded_at = SystemTime::now().checked_sub(age)?;
 
     // The unit files were watched by any earlier rule of the service.
     let (scope, earlier_scope) = match &earlier {
@@ -65,12 +64,13 @@ fn missed_paths(run: &Run<'_>, spec: &Spec, watch: &Watch) -> Option<BTreeSet<Pa
         None => (spec.scope(paths), Scope::Below(Vec::new())),
     };
     let has = |scope: &Scope, path: &Path| scope.contains(path) && scope.awaited_below(path).is_none();
-    let mut missed = store.changed_paths(run.effects.state.undo().run()).ok()?;
+    // The service may have started in the middle of a run, so the time of each path counts too.
+    let mut missed = store.changed_since(loaded_at, run.effects.state.undo().run()).ok()?;
     missed.retain(|path| {
         has(&scope, path)
             && !has(&earlier_scope, path)
             && !watch.journal.has_touched_path(path)
-            && change_time(path) > loaded_at
+            && change_time(path) > Some(loaded_at)
     });
     Some(missed)
 }

@@ -302,7 +302,10 @@ impl Journal {
     /// The paths that earlier runs have left in it.
     pub fn earlier_paths(&self) -> io::Result<BTreeSet<PathBuf>> {
         let own = self.0.state.borrow().log.as_ref().and_then(Undo::run);
-        UndoStore::open(self.dir())?.map_or(Ok(BTreeSet::new()), |store| store.changed_paths(own))
+        match UndoStore::open(self.dir())? {
+            Some(store) => store.changed_since(std::time::UNIX_EPOCH, own),
+            None => Ok(BTreeSet::new()),
+        }
     }
 
     /// The paths that differ from what they were before their first change.

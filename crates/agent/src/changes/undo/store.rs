@@ -4,11 +4,12 @@
 use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use bstr::{BString, ByteSlice};
 
 use super::content_digest;
-use super::record::{After, RunRecord};
+use super::record::{After, LOG, RunRecord};
 use dsau_transfer::fsx::{Dir, remove_tree};
 use dsau_transfer::state::Durability;
 
@@ -119,10 +120,16 @@ impl UndoStore {
         }
     }
 
-    /// The paths that the runs have changed, without the run `except`.
-    pub fn changed_paths(&self, except: Option<u32>) -> io::Result<BTreeSet<PathBuf>> {
+    /// The paths of the runs that have changed anything since `time`, without the run `except`.
+    pub fn changed_since(&self, time: SystemTime, except: Option<u32>) -> io::Result<BTreeSet<PathBuf>> {
+        let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let mut paths = BTreeSet::new();
         for run in self.runs()?.into_iter().filter(|run| Some(*run) != except) {
+            let Some(dir) = self.run(run)? else { continue };
+            let log = dir.look(LOG.into())?;
+            if log.is_none_or(|log| log.mtime().unsigned_abs() < time.as_nanos()) {
+                continue;
+            }
             let changes = self.record(run)?.unwrap_or_default().changes;
             paths.extend(changes.iter().map(|change| super::path_of(&change.path)));
         }

@@ -57,14 +57,6 @@ impl AcceptedChecks {
         store.update(CHECKS, |checks: &mut AcceptedChecks| checks.is_stopped = true)
     }
 
-    /// Adds to the recorded paths, once the service is owed a reload for their earlier changes.
-    pub fn note_watched(dir: &Path, watched: &[PathBuf]) -> io::Result<()> {
-        Store::open(dir)?.update(CHECKS, |checks: &mut AcceptedChecks| {
-            checks.watch.retain(|path| !watched.contains(path));
-            checks.watch.extend_from_slice(watched);
-        })
-    }
-
     /// Returns `spec` as it applies to the old files after a revert: with the recorded checks in place of its own, and with the longer of
     /// each time limit.
     pub fn apply_to(self, spec: &Spec) -> Spec {
