@@ -80,6 +80,9 @@ pub struct Progress {
     /// The directory in which the file was last seen, without links. A scan looks for the file there as well as beside its log.
     #[serde(default)]
     pub directory: Option<PathBuf>,
+    /// The user ID of the file when it was opened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<u32>,
     /// An earlier mark, up to which the file has certainly reached the disk. After a power cut, reading continues there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durable: Option<Mark>,
@@ -157,6 +160,7 @@ impl Followed {
             complete: false,
             mount: None,
             directory: None,
+            owner: None,
             durable: None,
             disk: None,
             id: None,
@@ -172,6 +176,7 @@ impl Followed {
         progress.complete = false;
         progress.mount = Some(mount_depth(&progress.log.path));
         progress.directory = content.directory();
+        progress.owner = Some(metadata.uid());
 
         self.parent = parent_identity(&progress.log.path);
         self.content = Some(content);

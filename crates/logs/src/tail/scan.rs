@@ -564,6 +564,7 @@ impl Scan<'_> {
         let mut file = Followed::unread(log);
         if let Some(mut content) = content.filter(|content| !content.is_packed()) {
             file.progress.mark = content.end().unwrap_or_default();
+            file.progress.directory = content.directory();
         }
         file.finish_at(&entry.metadata);
         self.claimed.insert(identity(&entry.metadata));

@@ -469,10 +469,10 @@ fn olddir_hides_no_loss() {
 }
 
 #[test]
-fn olddir_is_not_reached_through_the_link_of_a_user() {
-    let mut host = started_with_olddir("link");
-    host.shell("ln -s old link; [ $(id -u) != 0 ] || chown -h 1 link");
-    host.after("printf 'one\\nsecret\\n' >old/app.log.1; echo two >app.log");
+fn file_of_another_user_is_no_copy() {
+    testkit::needs!("root");
+    let mut host = started_with_olddir("old");
+    host.after("printf 'one\\nsecret\\n' >old/app.log.1; chown 1 old/app.log.1; echo two >app.log");
     assert_eq!(host.lines, ["one", "two"]);
 }
 

@@ -197,14 +197,17 @@ impl Scan<'_> {
     /// An editor, such as `sed -i.bak`, writes the copy first and then renames the original. A program that logs the same lines again
     /// begins after the rename. File times are too coarse to show that for a few short lines, so those are read again.
     fn shared_with_backup(&mut self, entry: &Entry, content: &mut Content, entries: &[Entry]) -> Option<Mark> {
-        let log = entry.log.as_ref().filter(|_| entry.is_current())?;
+        if !entry.is_current() {
+            return None;
+        }
+        let log = entry.log.as_ref()?;
         let is_backup = |other: &&Entry| {
             let suffix = other
                 .path
                 .as_os_str()
                 .as_bytes()
                 .strip_prefix(log.path.as_os_str().as_bytes());
-            if suffix.is_none_or(<[u8]>::is_empty) || other.is_rotation_of(log) {
+            if suffix.is_none_or(<[u8]>::is_empty) || other.is_rotation_of(log) || packer(&other.path).is_some() {
                 return false;
             }
             let ctime = Duration::new(

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use dsau_base::sys::Paths;
 
@@ -16,6 +16,7 @@ use crate::tail::file::Progress;
 /// The newest rotation of a file's log in each `olddir`, unless it is too old to have the file's last lines.
 ///
 /// Nothing else in these directories is read. So if the content is in an older rotation, lines are lost, which has to be reported.
+/// The copy keeps the owner of its log. A file of another user never counts, or whoever writes a log could have root publish that file.
 pub(super) fn rotations(paths: &Paths, progress: &Progress) -> Vec<Entry> {
     let log = &progress.log;
     let Some((parent, name)) = log.path.parent().zip(log.path.file_name()) else {
@@ -41,8 +42,9 @@ pub(super) fn rotations(paths: &Paths, progress: &Progress) -> Vec<Entry> {
     configured(paths)
         .iter()
         .map(|dir| parent.join(dir))
-        .filter(|dir| dir != parent && !has_foreign_link(dir, parent))
+        .filter(|dir| dir != parent)
         .filter_map(newest)
+        .filter(|entry| progress.owner == Some(entry.metadata.uid()))
         .filter(is_recent)
         .collect()
 }
@@ -63,14 +65,4 @@ fn configured(paths: &Paths) -> BTreeSet<PathBuf> {
         .filter_map(|file| fs::read(file).ok())
         .flat_map(|text| Vec::from_iter(String::from_utf8_lossy(&text).lines().filter_map(argument)))
         .collect()
-}
-
-/// Whether the way from the log's directory to `dir` has a link that root does not own. Whoever can write to a log directory must not
-/// have root publish other files.
-fn has_foreign_link(dir: &Path, log_dir: &Path) -> bool {
-    dir.ancestors()
-        .take_while(|part| !log_dir.starts_with(part))
-        // A trailing slash would make the system call follow the link.
-        .filter_map(|part| part.components().as_path().symlink_metadata().ok())
-        .any(|part| part.is_symlink() && part.uid() != 0)
 }
