@@ -209,4 +209,4 @@ image: deb
 	pkg/image $(PACKAGES)/dsau_$(VERSION)-*.deb $(PACKAGES)/dsau-$(VERSION)-image-$(MACHINE).tar.xz
 
 release:
-	MAKE='$(MAKE)' pkg/release $(VERSION) $(TARGET)
+	pkg/release $(VERSION) $(TARGET)

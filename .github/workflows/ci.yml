@@ -82,7 +82,8 @@ jobs:
           done
           [ ${#failed[@]} = 0 ] || { echo "failed: ${failed[*]}"; exit 1; }
 
-  # Each lane of tests/scenarios/list is a job of its own, to stay well below the limit of six hours. Only a tag runs 'release'.
+  # Each lane of tests/scenarios/list is a job of its own, to stay well below the limit of six hours. Only a tag runs 'release',
+  # which is so long that each of its scenarios is a job.
   lanes:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-24.04
@@ -95,7 +96,8 @@ jobs:
           persist-credentials: false
       - id: list
         run: |
-          matrix=$(awk -v ref="$GITHUB_REF_TYPE" '/^[^# ]/ && ($2 != "release" || ref == "tag") { print $2, $1 }' tests/scenarios/list |
+          matrix=$(awk -v ref="$GITHUB_REF_TYPE" '/^[^# ]/ && ($2 != "release" || ref == "tag") { print ($2 == "release" ? $1 : $2), $1 }' \
+            tests/scenarios/list |
             jq -cRn '[inputs / " "] | group_by(.[0]) | map({lane: .[0][0], only: map(.[1]) | join(" ")})')
           echo "matrix=$matrix" >>"$GITHUB_OUTPUT"
 
