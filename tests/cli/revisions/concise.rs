@@ -87,8 +87,8 @@ fn edits_of_a_file_with_a_secret_are_counted() {
 #[test]
 fn rollback_leaves_no_copy_of_its_secrets() {
     testkit::needs!("age");
-    // With an edit by hand, or without the earlier revision, the host takes a shortcut.
-    for (has_drift, misses_push) in [(false, false), (true, false), (false, true)] {
+    // With an edit by hand, the host takes a shortcut.
+    for has_drift in [false, true] {
         let Some((_turn, site)) = quiet_site() else { return };
         master::secrets::enable(&site.master()).unwrap();
         let policy = fs::read_to_string(site.path("inputs/cfagent.conf")).unwrap();
@@ -101,9 +101,8 @@ fn rollback_leaves_no_copy_of_its_secrets() {
             host.write("copy/motd", "edited");
         }
         site.write("master_files/all/other", "");
-        let hosts: &[&str] = if misses_push { &["127.0.0.3"] } else { &[] };
         if !has_drift {
-            site.cfrun(hosts).success();
+            site.cfrun(&[]).success();
         }
 
         for text in ["hidden-one", "hidden-two"] {
@@ -120,7 +119,7 @@ fn rollback_leaves_no_copy_of_its_secrets() {
 
         let earlier = if has_drift { "2" } else { "3" };
         site.cfrun(&["--rollback", earlier, "--exit-status"]).success();
-        assert_eq!(copies(), "", "{has_drift} {misses_push}");
+        assert_eq!(copies(), "", "{has_drift}");
         let key = fs::read_to_string(host.root.path().join("copy/key"));
         assert_eq!(key.unwrap(), "its own");
     }

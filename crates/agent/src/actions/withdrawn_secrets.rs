@@ -1,6 +1,6 @@
 //! After a revert: removes the copies of the secrets that the withdrawn revisions had installed.
 //!
-//! A copy is recognized by its digest. So only content goes that a revision has brought, and never what somebody has written on the host.
+//! A copy is recognized by its digest. So only content goes that the agent has written under a withdrawn revision, and no edited copy.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -229,9 +229,11 @@ impl Shortcut {
     fn plan(&self, paths: &Paths, undo: &Undo, marked: &Marked<'_>) -> Plan {
         let is_withdrawn_secret = |change: &NetChange| {
             let key = key_of(&change.entry().path);
-            let mut records = marked.generations.iter().map(|(_, record)| record);
-            records.any(|record| record.effects.secrets.contains(&key))
-                && matches!(self.outcome.node(&change.path()), Ok(None))
+            let is_secret = marked
+                .generations
+                .iter()
+                .any(|(_, record)| record.effects.secrets.contains(&key));
+            is_secret && matches!(self.outcome.node(&change.path()), Ok(None))
         };
         let parameters = Parameters {
             only: Some(&|change| (is_shown(paths, change) || is_withdrawn_secret(change)) && !self.spares(change)),
