@@ -81,6 +81,11 @@ fn trial_outlasts_a_shutdown() {
     let Some(lab) = site_with_lock_out("/etc/gate.d/reboot", "", announce) else {
         return;
     };
+    // Only PAM heeds that file.
+    lab.ok(
+        "client1",
+        "echo 'UsePAM yes' >/etc/ssh/sshd_config.d/pam.conf; kill -HUP $(cat /run/sshd.pid)",
+    );
     let push = lab.sh("master", "cfrun --exit-status client1");
     assert!(
         push.code == 0 && push.all().contains("stays on trial"),
@@ -89,8 +94,7 @@ fn trial_outlasts_a_shutdown() {
     );
     assert_eq!(lab.read("client1", "/etc/motd"), "bad\n");
 
-    lab.ok("client1", &format!("rm /run/nologin; {AGENT}"));
-    lab.ok("client1", "timeout 20 cfagent --await-confirm");
+    lab.ok("client1", "rm /run/nologin; timeout 200 cfagent --await-confirm");
     assert_eq!(lab.read("client1", "/etc/motd"), "bad\n");
 }
 

@@ -78,7 +78,11 @@ fn log_error(line: &str) {
 
 /// Waits for the end of a trial. If this process has reverted the revision, returns the lines that say so.
 fn await_revert(paths: &Paths) -> Option<Vec<String>> {
-    let lines = match trial::await_confirmation(paths) {
+    let mut fetch = || {
+        let host = HostFacts::identified(paths);
+        try_fetch(paths, &host, &mut servers_for_proof(paths, &host))
+    };
+    let lines = match trial::await_confirmation(paths, &mut fetch) {
         Ok(None) => return None,
         Ok(Some(withdrawal)) => {
             let mut lines = describe(&withdrawal);
@@ -148,7 +152,7 @@ pub fn settle_own_trial(paths: &Paths, host: &HostFacts, servers: &mut Servers, 
     *servers = servers_for_proof(paths, host);
     let cause = trial::settle(paths, revision, &mut || try_fetch(paths, host, servers)).err()?;
     if matches!(cause, trial::ConfirmError::ShuttingDown) {
-        let line = format!("revision {revision} stays on trial until the next run: {cause}");
+        let line = format!("revision {revision} stays on trial until after the shutdown: {cause}");
         sink.err(format!("cfengine:{}: {line}", host.short).as_bytes());
         return None;
     }

@@ -24,6 +24,12 @@ use dsau_transfer::state::{AgentLock, Store};
 
 const POLL: Duration = Duration::from_millis(250);
 
+/// How long a host waits for the new login that it has asked for itself; as the default of `cfrun --confirm-timeout`.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The pause between two attempts at a postponed proof.
+const PROOF_PAUSE: Duration = Duration::from_secs(30);
+
 /// How long a proof waits for another run to end.
 const RUN_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -130,13 +136,8 @@ pub fn confirm(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> 
 }
 
 /// As [`confirm`], but asks only whether a later push could reach the host.
-pub(super) fn confirm_route(
-    paths: &Paths,
-    wanted: u64,
-    limit: Duration,
-    fetch: &mut dyn FnMut() -> Fetch,
-) -> Result<(), ConfirmError> {
-    keep_if(paths, wanted, |record| check_route(paths, record, limit, fetch))
+pub(super) fn confirm_route(paths: &Paths, wanted: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
+    keep_if(paths, wanted, |record| check_route(paths, record, LOGIN_TIMEOUT, fetch))
 }
 
 /// Takes the lock of the agent, if it becomes free in time. A login takes long enough for a scheduled run to begin, which would then hold
@@ -193,9 +194,10 @@ pub fn verify(paths: &Paths, wanted: u64) -> Result<(), ConfirmError> {
     check_services(paths, &record_of(&generations, &generations.peek(), wanted)?)
 }
 
-/// The watchdog. Returns when the revision is confirmed or reverted.
-pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmError> {
+/// The watchdog. Returns when the revision is confirmed or reverted. `fetch` serves a proof that a shutdown has postponed.
+pub fn await_confirmation(paths: &Paths, fetch: &mut dyn FnMut() -> Fetch) -> Result<Option<Withdrawal>, ConfirmError> {
     let state = paths.state();
+    let mut next_proof = Instant::now();
     // The deadline, and when this process first saw it. The timeout is also measured from then, in case the system clock is set back.
     let mut seen: Option<(i64, Instant)> = None;
     loop {
@@ -221,6 +223,7 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
 
         // This process holds the lock of the stack, so no run is applying the generation.
         top.state = old_state.after(Event::Idle(time));
+        let postponed = (top.is_postponed && top.state.is_on_trial()).then_some(top.number);
         if top.state == State::Reverting {
             // The revert needs the lock of the agent, so that no run changes files meanwhile. If a run holds it, the next poll tries
             // again.
@@ -237,6 +240,16 @@ pub fn await_confirmation(paths: &Paths) -> Result<Option<Withdrawal>, ConfirmEr
             generations.save(&stack)?;
         }
         drop(generations);
+
+        if let Some(revision) = postponed
+            && Instant::now() >= next_proof
+            && !paths.at(SHUTDOWN_FILE).exists()
+        {
+            let _agent_lock = exclude_runs(paths);
+            // After a boot, the master may take a while to return. So only the deadline ends the trial.
+            let _ = confirm_route(paths, revision, fetch);
+            next_proof = Instant::now() + PROOF_PAUSE;
+        }
         std::thread::sleep(POLL);
     }
 }

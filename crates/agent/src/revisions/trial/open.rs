@@ -171,6 +171,7 @@ impl Open {
             id: revision.id.clone(),
             state: State::first(revision.confirm_timeout),
             is_trimmed: false,
+            is_postponed: false,
         };
         let generation = generations.push(stack, generation)?;
         save_ledgers(&generations.state, &generations.dir_of(&generation))?;

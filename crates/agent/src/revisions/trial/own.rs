@@ -13,11 +13,8 @@ use crate::sources::servers::Choice;
 use dsau_base::sys::{Paths, clock};
 use dsau_transfer::fsx::Revision;
 
-/// How long a run waits for the new login; as the default of `cfrun --confirm-timeout`.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How long a trial that its run has left open waits for another run. That covers a scheduled shutdown, the boot, the pause of the master
-/// after a refused login, and the interval of the schedule.
+/// How long a trial lasts if its run has left it open. That covers a scheduled shutdown, the boot, and the pause of the master after a
+/// refused login.
 const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// What a run that applies its revision makes of the one that is offered. `is_pushed` means that the master has started the run.
@@ -51,7 +48,7 @@ pub fn present_revision(state: &Path) -> Option<Revision> {
 
 /// Ends the trial of this revision, if it is still on one. The revision is kept if the master logs in again and the host can fetch over
 /// that login; failed promises do not count, as in any push without batches. Otherwise its time is up, and [`super::await_confirmation`]
-/// reverts it. A failure during a shutdown proves nothing, so the trial is then left to a later run.
+/// reverts it. A failure during a shutdown proves nothing, so the trial is then left to the watchdog.
 pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) -> Result<(), ConfirmError> {
     let _agent_lock = confirm::exclude_runs(paths);
     let generations = Generations::of(&paths.state());
@@ -65,8 +62,13 @@ pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) ->
         return Ok(());
     }
 
-    let confirmed = confirm::confirm_route(paths, revision, LOGIN_TIMEOUT, fetch);
+    let confirmed = confirm::confirm_route(paths, revision, fetch);
     if confirmed.is_err() && paths.at(SHUTDOWN_FILE).exists() {
+        let mut stack = generations.open()?;
+        if let Some(top) = stack.generations.last_mut().filter(|top| top.number == revision) {
+            top.is_postponed = true;
+            generations.save(&stack)?;
+        }
         return Err(ConfirmError::ShuttingDown);
     }
     if confirmed.is_err() {
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn shutdown_leaves_the_trial_to_the_next_run() {
+    fn shutdown_leaves_the_trial_open() {
         let refusal = || Answer::Refused("denied".into());
         for (answer, end) in [(Answer::Done, State::Kept), (refusal(), State::Reverting)] {
             let top = tempfile::tempdir().unwrap();

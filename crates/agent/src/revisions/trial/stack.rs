@@ -50,6 +50,9 @@ pub(super) struct Generation {
     /// It is too old to keep its journal, of which any part may be gone. Unlike [`INCOMPLETE`] this is synced with the stack.
     #[serde(default)]
     pub is_trimmed: bool,
+    /// A shutdown has kept its run from proving the route, so the watchdog tries that until the trial ends.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_postponed: bool,
 }
 
 /// What is left of a generation that was reverted.
