@@ -140,7 +140,7 @@ fn link_that_may_lead_to_a_system_file_stops_no_push() {
         site.cfrun(&["--check", site.path("").to_str().unwrap(), "--as-push"])
             .append_context("script", script)
             .success()
-            .stderr(contains("unless the system has it [dead-link]"));
+            .stderr(contains("the link is dead unless the system has it"));
     }
 }
 

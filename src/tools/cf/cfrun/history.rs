@@ -181,7 +181,7 @@ fn rerun_line(rerun: &Rerun) -> BString {
     }
     match &rerun.outcome {
         Outcome::Unfinished => line += "; unfinished",
-        outcome => line += &format!("; {outcome}"),
+        outcome => line += &format!("; {outcome}").replace(" 1 hosts:", " 1 host:"),
     }
     line.into()
 }
