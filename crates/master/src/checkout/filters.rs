@@ -75,7 +75,7 @@ fn is_unconverted(
     }
 
     // A file that differs from the stored object has been converted or edited. An empty file is accepted as it is.
-    let object = repository.ask(&[b"hash-object", &b"--no-filters"[..], b"--", file.path], b"")?;
+    let object = repository.ask(&[&b"hash-object"[..], b"--no-filters", b"--", file.path], b"")?;
     if object.trim() != file.object || text.is_empty() {
         return Ok(false);
     }
@@ -88,7 +88,7 @@ fn is_unconverted(
 
     // The filter may have been set up after the checkout, or may have failed. So run it, and compare its output with the file.
     let path_option = [b"--path=", file.path].concat();
-    let converted = repository.succeed(&[b"cat-file", &b"--filters"[..], &path_option, file.object], b"")?;
+    let converted = repository.succeed(&[&b"cat-file"[..], b"--filters", &path_option, file.object], b"")?;
     let has_failed = converted.stderr.lines().any(|line| line.starts_with(b"error: "));
     Ok(has_failed || fs::read(&path).is_ok_and(|content| content != converted.stdout))
 }

@@ -27,7 +27,7 @@ impl Repository {
         if self.is_shallow()? {
             // Git treats the oldest commits of a shallow clone as roots, but their headers still name their parents.
             for oldest in self.ask(&["rev-list", "--max-parents=0", "HEAD", "--"], b"")?.lines() {
-                let text = self.ask(&[b"cat-file", &b"commit"[..], oldest], b"")?;
+                let text = self.ask(&[&b"cat-file"[..], b"commit", oldest], b"")?;
                 commits.extend(
                     text.lines()
                         .take_while(|line| !line.is_empty())

@@ -40,8 +40,8 @@ impl Repository {
         }
         let pathspec = [b":(literal)", dir.as_os_str().as_encoded_bytes()].concat();
         Ok(
-            self.holds(&[b"check-ignore", &b"-q"[..], b"--", file.as_os_str().as_encoded_bytes()])?
-                && self.ask(&[b"ls-files", &b"--"[..], &pathspec], b"")?.is_empty(),
+            self.holds(&[&b"check-ignore"[..], b"-q", b"--", file.as_os_str().as_encoded_bytes()])?
+                && self.ask(&[&b"ls-files"[..], b"--", &pathspec], b"")?.is_empty(),
         )
     }
 }

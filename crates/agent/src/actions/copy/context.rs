@@ -325,9 +325,9 @@ impl<'c> CopyContext<'c> {
     pub fn report_missing(&self, run: &mut Run<'_>, item: &Item<'_>, path: &Path) {
         if !run.effects.dry {
             let source = self.source_path(item);
-            let text = format_args!("Image file {} is non-existent", path.display());
+            let text = format!("Image file {} is non-existent", path.display());
             run.effects.report.say(Level::Silent, text);
-            let text = format_args!("(should be copy of {})", source.display());
+            let text = format!("(should be copy of {})", source.display());
             run.effects.report.say(Level::Silent, text);
             return run.effects.left(self.job);
         }

@@ -165,11 +165,11 @@ fn purge_directory(
             // The source has it but could not read it, so it stays.
             Ok(())
         } else if source.lie_within(&path) {
-            let text = format_args!("{} was not purged: it is the source of this rule", path.display());
+            let text = format!("{} was not purged: it is the source of this rule", path.display());
             run.effects.report.inform(text);
             Ok(())
         } else if has_live_socket(dir, name.as_bstr(), &path) {
-            let text = format_args!(
+            let text = format!(
                 "{} was not purged: it is or contains a socket that is in use",
                 path.display()
             );

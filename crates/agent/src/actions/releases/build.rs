@@ -78,7 +78,7 @@ impl Deployment<'_, '_> {
         let removed = old.make_room().unwrap_or_default();
         for dir in &removed {
             let effects = &mut self.run.effects;
-            let text = format_args!("Removed the old release {}, because the disk is full", dir.display());
+            let text = format!("Removed the old release {}, because the disk is full", dir.display());
             effects.report.say(Level::Silent, text);
             effects.changed(dir.display(), ChangeKind::Removed, "because the disk is full");
         }

@@ -133,7 +133,7 @@ fn prune(run: &mut Run<'_>, link: &Path) -> io::Result<()> {
     let _lock = deployment::lock(dir, Duration::ZERO)?;
     let state = &run.query.paths.state();
     for path in (OldReleases { state, link, dir }).prune()? {
-        let text = format_args!("Removed the old release {}", path.display());
+        let text = format!("Removed the old release {}", path.display());
         run.effects.report.inform(text);
     }
     Ok(())

@@ -43,7 +43,7 @@ pub(super) fn say(run: &mut Run<'_>, spec: &Spec, watch: &Watch, report: Report)
                 "Service {name} also fails with its previous files: {failure}"
             ));
             if failure != Failure::NotInstalled {
-                let cause = format_args!("also with its previous files: {}", failure.cause());
+                let cause = format!("also with its previous files: {}", failure.cause());
                 effects.failed(name, cause, failure.output());
             }
         }

@@ -281,7 +281,7 @@ impl Sweep<'_, '_> {
 
     fn remove(&mut self, dir: &Dir, name: &BStr, path: &Path, meta: &Meta) {
         if meta.is_socket() && unix_sockets::is_in_use(path) {
-            let text = format_args!("{} was not deleted: the socket is in use", path.display());
+            let text = format!("{} was not deleted: the socket is in use", path.display());
             return self.run.effects.report.inform(text);
         }
 
