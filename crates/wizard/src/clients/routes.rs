@@ -213,7 +213,7 @@ impl Chooser<'_> {
             _ if member.host.addresses.is_empty() => Some("its name does not resolve here".into()),
             // An old dsau cannot be asked.
             None => None,
-            Some(probe) if probe.answer.is_none() => Some(format!("the master does not answer it at port {port}")),
+            Some(probe) if probe.answer.is_none() => Some(format!("it cannot reach the master at port {port}")),
             Some(_) if !self.reached.contains(name) => Some(format!("it does not answer at port {port}")),
             Some(_) => None,
         }
@@ -262,7 +262,7 @@ impl Chooser<'_> {
             // A closed port on the client is no reason: its policy may open that, which it can only if it can fetch.
             if self.probes.get(name).is_some_and(|probe| probe.answer.is_none()) {
                 return Err(ClientError::Link(format!(
-                    "it keeps this route, because the master does not answer it at port {}",
+                    "it keeps this route, because it cannot reach the master at port {}",
                     sync::port()
                 )));
             }
