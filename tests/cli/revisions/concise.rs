@@ -59,6 +59,19 @@ fn only_what_matters_is_printed() {
 }
 
 #[test]
+fn usual_parent_directories_are_left_out() {
+    let Some((_turn, site)) = quiet_site() else { return };
+    let script =
+        "umask 022; cd master_files/all; mkdir -p usual/closed empty; touch usual/closed/file; chmod 750 usual/closed";
+    super::checkouts::sh(&site.path(""), script);
+    let said = output(&site, &["--changes", "127.0.0.2"]);
+    for name in ["usual/closed/file", "usual/closed", "empty"] {
+        assert!(said.contains(&format!("/{name}: created")), "{said}");
+    }
+    assert!(!said.contains("/usual: "), "{said}");
+}
+
+#[test]
 fn edits_of_a_file_with_a_secret_are_counted() {
     testkit::needs!("age");
     let Some((_turn, site)) = quiet_site() else { return };

@@ -3,6 +3,7 @@
 //! That output mixes JSON events with lines of text. A *promise* is one rule of the policy; its event follows its changes and messages.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use bstr::{BString, ByteSlice};
 
@@ -71,6 +72,7 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
                 block.lines.clone_from(lines);
             }
         }
+        drop_parent_directories(&mut blocks, &reader.first_files);
     }
 
     // A diff for which there is no event becomes a change of its own.
@@ -93,6 +95,18 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
         });
     }
     blocks
+}
+
+/// Leaves out each new directory with the usual mode if something new is listed below it.
+fn drop_parent_directories(blocks: &mut Vec<Block>, new_paths: &HashSet<String>) {
+    let parents: HashSet<&Path> = new_paths
+        .iter()
+        .flat_map(|path| Path::new(path).ancestors().skip(1))
+        .collect();
+    blocks.retain(|block| {
+        let directory = block.title.strip_suffix(": created (directory, mode 755)");
+        directory.is_none_or(|directory| !parents.contains(Path::new(directory)))
+    });
 }
 
 /// Collects the changes from the lines of one agent, in the order in which they arrive.
