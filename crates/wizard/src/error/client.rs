@@ -8,7 +8,7 @@ use dsau_setup::remote::RemoteError;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// ssh could not connect or log in without a password.
-    #[error("root cannot run commands on it over ssh: {0}")]
+    #[error("root cannot run commands on it over ssh: {}", .0.to_string().trim_end_matches('.'))]
     Unreachable(SshFailure),
     /// dsau is not installed.
     #[error("dsau is not installed there (no /opt/dsau/sbin/cfkey)")]
