@@ -158,7 +158,7 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 check-tools:
 	@CROSS=$(CROSS) pkg/check-tools $(or $(filter deb rpm depot archive image,$(MAKECMDGOALS)),deb rpm depot)
 
-# pkg/install takes this file along with the programs.
+# 'dsau setup' takes this file along with the programs.
 $(BUILT)/NOTICES: Cargo.lock pkg/notices | $(BUILT)/dsau
 	CARGO='$(CARGO)' pkg/notices $(MACHINE)-unknown-linux-gnu >$@.$$$$ && mv $@.$$$$ $@ || { rm -f $@.$$$$; exit 1; }
 

@@ -63,7 +63,11 @@ install -m 644 %{dsau_source}/LICENSE-MIT %{dsau_source}/LICENSE-APACHE %{buildr
 
 %post
 # An installation enables by the preset; later the administrator's word counts, so nothing is enabled or started again.
-# What runs gets its new program; what was stopped stays stopped.
+# What runs gets its new program; what was stopped stays stopped. To replace an installation by 'dsau setup' is an upgrade.
+if [ -e /opt/dsau/share/installed-by-dsau-setup ]; then
+    rm -f /opt/dsau/share/installed-by-dsau-setup || :
+    set -- 2
+fi
 /opt/dsau/libexec/selinux_labels install || :
 if [ -x /usr/bin/systemd-tmpfiles ]; then
     systemd-tmpfiles --create dsau.conf >/dev/null 2>&1 || :

@@ -153,3 +153,46 @@ fn broken_configuration_is_not_started_again() {
             same "$(systemctl is-active cfservd)" active "cfservd after a crash"'"#,
     );
 }
+
+#[test]
+fn site_moves_between_the_package_and_dsau_setup() {
+    run_script(
+        r#"
+        boot
+        host '
+            has_its_program() {
+                same "$(readlink /proc/$(systemctl show -P MainPID cfservd)/exe)" /opt/dsau/sbin/cfservd "cfservd $1"
+                untouched "$1"
+            }
+            dpkg -x /packages/dsau_*.deb /root/files
+            mkdir /root/archive
+            cp /root/files/opt/dsau/{bin/dsau,sbin/cfservd,share/NOTICES} /root/archive
+            /root/archive/dsau setup
+            id dsau
+            there /opt/dsau/share/NOTICES
+            live
+            systemctl start cfservd
+
+            echo >>/root/archive/cfservd
+            /root/archive/dsau setup
+            has_its_program "after an upgrade by setup"
+
+            dpkg -i /packages/dsau_*.deb
+            has_its_program "after the package has taken over"
+            gone /usr/share/man/man1/cexec.1
+            ! dsau setup --undo || fail "setup has removed the files of the package"
+
+            dpkg -r dsau
+            /root/archive/dsau setup
+            has_its_program "after setup has taken over"
+            dpkg --purge dsau
+            has_its_program "after the purge of the removed package"
+            same "$(systemctl is-enabled cfservd)" enabled "cfservd after the purge"
+            there /etc/rc.config.d/cfservd
+
+            rm /usr/bin/clog
+            echo other >/usr/bin/clog
+            dsau setup --undo
+            there /usr/bin/clog'"#,
+    );
+}

@@ -12,7 +12,9 @@ fn files(root: &Path) -> Vec<String> {
                   find var -type d -printf '%p %m\\n'";
     let text = run(Command::new("sh").args(["-c", script]).current_dir(root));
     // `make install` generates this copy of a manual page with mandoc, which `dsau setup` does not require.
-    let lines = text.lines().filter(|line| !line.contains("/doc/cfengine/reference.md"));
+    // The notices appear beside the programs at any time, when another test builds the first package.
+    let is_compared = |line: &&str| !line.contains("/doc/cfengine/reference.md") && !line.contains("/share/NOTICES");
+    let lines = text.lines().filter(is_compared);
     let mut lines: Vec<String> = lines.map(String::from).collect();
     lines.sort();
     lines

@@ -168,7 +168,12 @@ fn programs(paths: &Paths) -> io::Result<Vec<Entry>> {
     let beside = dsau.with_file_name("cfservd");
     let installed = paths.opt().join("sbin/cfservd");
     let cfservd = [beside, installed].into_iter().find(|path| path.is_file());
+    let notices = dsau.with_file_name("NOTICES");
     let mut entries = vec![Entry::new("/opt/dsau/bin/dsau", 0o755, Content::Program(dsau))];
+    // The archive of a release has this file.
+    if notices.is_file() {
+        entries.push(Entry::new("/opt/dsau/share/NOTICES", 0o644, Content::Program(notices)));
+    }
     for (name, directory) in super::tools() {
         let path = format!("/opt/dsau/{directory}/{name}");
         match (name, &cfservd) {

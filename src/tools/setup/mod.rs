@@ -1,14 +1,14 @@
-//! `dsau setup`: after `cargo install`, installs the other files of the suite as `make install` does.
+//! `dsau setup`: for the programs of an archive or of `cargo install`, installs the other files of the suite as `make install` does.
 
 mod layout;
 mod obsolete;
+mod services;
 
 use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use bstr::ByteSlice;
 use clap::Args;
@@ -17,21 +17,12 @@ use nix::sys::stat::{Mode, umask};
 use self::layout::{Content, Entry};
 use super::{InstallDir, Tool, all};
 use dsau_base::diag::{Exit, Fail, Out};
-use dsau_base::sys::{Paths, child, replace_link};
+use dsau_base::sys::{Paths, replace_link};
 use dsau_base::text::counted;
 use dsau_transfer::fsx::{self, FileAttributes};
 
 /// This file tells an installation by `dsau setup` from one by a package or by `make install`.
 const MARK: &str = "/opt/dsau/share/installed-by-dsau-setup";
-/// The limit for a start script, systemctl or the labelling of files.
-const STEP_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(900);
-const SERVICES: &[&str] = &[
-    "cfservd.service",
-    "cfexecd.service",
-    "cmcluster.service",
-    "clogd.service",
-    "clog_tail.service",
-];
 
 /// The command line; `dsau` calls it by name.
 static TOOL: Tool = Tool {
@@ -99,9 +90,11 @@ pub(super) fn main(args: &[OsString]) -> Result<Exit, Fail> {
         }
     }
 
-    selinux_labels(&paths, "install");
+    services::prepare(&paths);
     if !installed {
-        manage_services(&paths, &["preset"]);
+        services::start(&paths);
+    } else if changed > 0 {
+        services::restart(&paths);
     }
 
     let _ = Out::stdout().line(match changed {
@@ -211,12 +204,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
         let _ = Out::stdout().line("Nothing is installed.");
         return Ok(Exit::Done);
     }
-    for name in ["clog", "cfexecd", "cfservd"] {
-        let script = paths.init_d().join(name);
-        let _ = child::status(Command::new(script).arg("stop").stdout(Stdio::null()), STEP_TIMEOUT);
-    }
-    manage_services(paths, &["disable"]);
-    selinux_labels(paths, "remove");
+    services::remove(paths);
 
     let mut directories: Vec<PathBuf> = Vec::new();
     for entry in entries {
@@ -224,7 +212,7 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
         let is_kept = match &entry.content {
             Content::Bytes(bytes) => entry.setting && fs::read(&path).is_ok_and(|found| found != *bytes),
             Content::Directory => true,
-            _ => false,
+            _ => refuse_foreign_program(paths, entry).is_err(),
         };
         // /opt/dsau is removed as a whole below.
         if is_kept || entry.path.starts_with("/opt/dsau/") {
@@ -249,24 +237,6 @@ fn undo(paths: &Paths, entries: &[Entry]) -> Result<Exit, Fail> {
     }
     let _ = Out::stdout().line("Removed. Keys and policies are still in /var/opt/dsau.");
     Ok(Exit::Done)
-}
-
-/// Installs or removes the SELinux labels. The script reports its own failure, which leaves the installation usable.
-fn selinux_labels(paths: &Paths, verb: &str) {
-    if paths.at("/") == Path::new("/") {
-        let _ = child::status(Command::new("/opt/dsau/libexec/selinux_labels").arg(verb), STEP_TIMEOUT);
-    }
-}
-
-/// Runs `systemctl daemon-reload`, and then `systemctl VERB` for all services. Does nothing below `DSAU_ROOT` or without systemd.
-fn manage_services(paths: &Paths, verb: &[&str]) {
-    if paths.at("/") != Path::new("/") || !Path::new("/run/systemd/system").is_dir() {
-        return;
-    }
-    for words in [&["daemon-reload"], &[verb, SERVICES].concat()[..]] {
-        let mut command = Command::new("systemctl");
-        let _ = child::output(command.args(words), STEP_TIMEOUT);
-    }
 }
 
 /// Whether the arguments of `dsau` ask for this command.
