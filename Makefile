@@ -34,7 +34,8 @@ LABROOT := $(TARGET)/lab-root
 PACKAGES := $(abspath $(OUT))/packages
 TOOLS := $(abspath $(TARGET))/tools
 SYSROOT := $(abspath $(TARGET))/sysroot/$(MACHINE)
-EMULATOR := $(if $(CROSS),qemu-$(CROSS) -L $(SYSROOT))
+# With -L, qemu would open the sysroot in the place of "/".
+EMULATOR := $(if $(CROSS),qemu-$(CROSS) $(SYSROOT)/lib64/ld-2.28.so --library-path $(SYSROOT)/lib64)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 # tests/setup puts a toolchain there if that of the machine lacks the target.
@@ -158,7 +159,7 @@ install: $(BUILT)/dsau $(BUILT)/cfservd
 check-tools:
 	@CROSS=$(CROSS) pkg/check-tools $(or $(filter deb rpm depot archive image,$(MAKECMDGOALS)),deb rpm depot)
 
-# 'dsau setup' takes this file along with the programs.
+# pkg/install takes this file along with the programs.
 $(BUILT)/NOTICES: Cargo.lock pkg/notices | $(BUILT)/dsau
 	CARGO='$(CARGO)' pkg/notices $(MACHINE)-unknown-linux-gnu >$@.$$$$ && mv $@.$$$$ $@ || { rm -f $@.$$$$; exit 1; }
 
