@@ -62,13 +62,10 @@ pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) ->
         return Ok(());
     }
 
+    // The reboot may come during the proof.
+    postpone_in_shutdown(paths, revision)?;
     let confirmed = confirm::confirm_route(paths, revision, fetch);
-    if confirmed.is_err() && paths.at(SHUTDOWN_FILE).exists() {
-        let mut stack = generations.open()?;
-        if let Some(top) = stack.generations.last_mut().filter(|top| top.number == revision) {
-            top.is_postponed = true;
-            generations.save(&stack)?;
-        }
+    if confirmed.is_err() && postpone_in_shutdown(paths, revision)? {
         return Err(ConfirmError::ShuttingDown);
     }
     if confirmed.is_err() {
@@ -81,6 +78,20 @@ pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) ->
         }
     }
     confirmed
+}
+
+/// If the host is shutting down, has the watchdog make the proof later. Returns whether it is.
+fn postpone_in_shutdown(paths: &Paths, revision: u64) -> Result<bool, ConfirmError> {
+    if !paths.at(SHUTDOWN_FILE).exists() {
+        return Ok(false);
+    }
+    let generations = Generations::of(&paths.state());
+    let mut stack = generations.open()?;
+    if let Some(top) = stack.generations.last_mut().filter(|top| top.number == revision) {
+        top.is_postponed = true;
+        generations.save(&stack)?;
+    }
+    Ok(true)
 }
 
 #[cfg(test)]
