@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
 
 use crate::Run;
 use crate::changes::undo::{Scope, UndoStore};
 use crate::services::links::with_future_links;
 use crate::services::{AcceptedChecks, ConfigChange, Inherited, Spec, Watch, manager_of, monotonic_now};
+use dsau_base::sys::clock;
 
 /// To be called before the turn of a service.
 pub(super) fn owe_reload(run: &Run<'_>, spec: &Spec, watch: &mut Watch) -> io::Result<()> {
@@ -56,7 +56,7 @@ fn missed_paths(run: &Run<'_>, spec: &Spec, watch: &Watch) -> Option<BTreeSet<Pa
     }
     // A start script does not tell when its daemon has read the files.
     let age = monotonic_now().saturating_sub(status.changed_at?);
-    let loaded_at = SystemTime::now().checked_sub(age)?;
+    let loaded_at = clock::now() - i128::try_from(age.as_nanos()).ok()?;
 
     // The unit files were watched by any earlier rule of the service.
     let (scope, earlier_scope) = match &earlier {
@@ -79,9 +79,8 @@ fn scope_of(watched: &[PathBuf]) -> Scope {
     Scope::below(with_future_links(watched))
 }
 
-/// For a path that was removed, this is the time of its directory.
-fn change_time(path: &Path) -> Option<SystemTime> {
+/// In nanoseconds since the epoch. For a path that was removed, this is the time of its directory.
+fn change_time(path: &Path) -> Option<i128> {
     let meta = path.ancestors().find_map(|path| path.symlink_metadata().ok())?;
-    let time = Duration::new(meta.ctime().try_into().ok()?, meta.ctime_nsec().try_into().ok()?);
-    SystemTime::UNIX_EPOCH.checked_add(time)
+    Some(i128::from(meta.ctime()) * 1_000_000_000 + i128::from(meta.ctime_nsec()))
 }

@@ -303,7 +303,7 @@ impl Journal {
     pub fn earlier_paths(&self) -> io::Result<BTreeSet<PathBuf>> {
         let own = self.0.state.borrow().log.as_ref().and_then(Undo::run);
         match UndoStore::open(self.dir())? {
-            Some(store) => store.changed_since(std::time::UNIX_EPOCH, own),
+            Some(store) => store.changed_since(i128::MIN, own),
             None => Ok(BTreeSet::new()),
         }
     }

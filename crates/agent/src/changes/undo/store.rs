@@ -4,7 +4,6 @@
 use std::collections::{BTreeSet, HashSet};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use bstr::{BString, ByteSlice};
 
@@ -120,14 +119,13 @@ impl UndoStore {
         }
     }
 
-    /// The paths of the runs that have changed anything since `time`, without the run `except`.
-    pub fn changed_since(&self, time: SystemTime, except: Option<u32>) -> io::Result<BTreeSet<PathBuf>> {
-        let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    /// The paths of the runs that have changed anything since `time`, in nanoseconds since the epoch, without the run `except`.
+    pub fn changed_since(&self, time: i128, except: Option<u32>) -> io::Result<BTreeSet<PathBuf>> {
         let mut paths = BTreeSet::new();
         for run in self.runs()?.into_iter().filter(|run| Some(*run) != except) {
             let Some(dir) = self.run(run)? else { continue };
             let log = dir.look(LOG.into())?;
-            if log.is_none_or(|log| log.mtime().unsigned_abs() < time.as_nanos()) {
+            if log.is_none_or(|log| log.mtime() < time) {
                 continue;
             }
             let changes = self.record(run)?.unwrap_or_default().changes;
