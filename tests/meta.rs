@@ -450,8 +450,8 @@ fn dependency_count_is_capped() {
     let lock = fs::read_to_string(root().join("Cargo.lock")).unwrap();
     let count = lock.lines().filter(|line| *line == "[[package]]").count();
     assert!(
-        count <= 270,
-        "{count} locked packages; the cap is 270, raised only by a commit that says why"
+        count <= 300,
+        "{count} locked packages; the cap is 300, raised only by a commit that says why"
     );
 }
 

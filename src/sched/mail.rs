@@ -57,7 +57,7 @@ pub fn message<'l>(
     lines: impl Iterator<Item = &'l [u8]>,
 ) -> io::Result<Mail> {
     let from = settings.from.clone().unwrap_or_else(|| format!("cfengine@{host}"));
-    let date = jiff::fmt::rfc2822::to_string(&jiff::Zoned::now()).map_err(io::Error::other)?;
+    let date = jiff::fmt::rfc2822::to_string(&jiff::ZonedDateTime::now()).map_err(io::Error::other)?;
     let mut text = Vec::new();
     write!(
         text,
@@ -138,7 +138,7 @@ mod tests {
     fn record(lines: &[&str]) -> (tempfile::TempDir, RunOutput) {
         let dir = tempfile::tempdir().unwrap();
         let outputs = Outputs::at(dir.path()).unwrap();
-        let mut record = outputs.begin("c1.example.com", &jiff::Zoned::now()).unwrap();
+        let mut record = outputs.begin("c1.example.com", &jiff::ZonedDateTime::now()).unwrap();
         for line in lines {
             record.line(line.as_bytes()).unwrap();
         }

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bstr::{BString, ByteSlice};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use regex::bytes::Regex;
 
 use super::SchedError;
@@ -51,7 +51,7 @@ impl Outputs {
     }
 
     /// Creates the file of a run: `cf_HOST_2026-11-21--20-48-37_1795294117`.
-    pub fn begin(&self, host: &str, now: &Zoned) -> Result<RunOutput, SchedError> {
+    pub fn begin(&self, host: &str, now: &ZonedDateTime) -> Result<RunOutput, SchedError> {
         // If a file of this second exists already, the name gets the next free second.
         let mut started = now.clone();
         let (file, opened) = loop {
@@ -171,7 +171,7 @@ impl RunOutput {
     }
 }
 
-fn name(host: &str, now: &Zoned) -> String {
+fn name(host: &str, now: &ZonedDateTime) -> String {
     let host: String = host
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
@@ -245,10 +245,10 @@ mod tests {
 
     use super::*;
 
-    fn moment(second: i64) -> Zoned {
+    fn moment(second: i64) -> ZonedDateTime {
         jiff::Timestamp::from_second(second)
             .unwrap()
-            .to_zoned(jiff::tz::TimeZone::UTC)
+            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
     }
 
     fn run(outputs: &Outputs, second: i64, lines: &[&str]) -> (RunOutput, bool) {

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use bstr::BString;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use nix::unistd::geteuid;
 
 use super::{Outputs, RunOutput, SchedError};
@@ -74,7 +74,12 @@ impl AgentRun {
 
     /// Runs the agent with its output in a new file. Returns the output, whether it differs from the last one, and how the
     /// agent ended.
-    pub fn run(&self, outputs: &Outputs, host: &str, now: &Zoned) -> Result<(RunOutput, bool, Outcome), SchedError> {
+    pub fn run(
+        &self,
+        outputs: &Outputs,
+        host: &str,
+        now: &ZonedDateTime,
+    ) -> Result<(RunOutput, bool, Outcome), SchedError> {
         let mut record = outputs.begin(host, now)?;
         let mut command = Command::new(self.argv());
         if let Some(path) = &self.library_path {
@@ -125,7 +130,7 @@ impl AgentRun {
     }
 
     /// The result that the agent has recorded; `None` if it was killed.
-    fn summary(&self, outcome: &Outcome, now: &Zoned) -> Option<RunSummary> {
+    fn summary(&self, outcome: &Outcome, now: &ZonedDateTime) -> Option<RunSummary> {
         let runs = Store::load::<Runs>(&self.state.join(Runs::FILE));
         let began = now.timestamp().as_second();
         // Process IDs are reused, so the recorded run must also have begun no earlier than this one.

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use bstr::ByteSlice;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use super::smtp::SmtpServer;
 use dsau_base::sys::Paths;
@@ -62,7 +62,7 @@ impl Default for Settings {
 
 impl Settings {
     /// Loads the policy of this host.
-    pub fn read(paths: &Paths, host: &HostFacts, now: &Zoned) -> Result<Settings, Vec<PolicyError>> {
+    pub fn read(paths: &Paths, host: &HostFacts, now: &ZonedDateTime) -> Result<Settings, Vec<PolicyError>> {
         let host = HostFacts {
             identity: facts::Identity::read(&paths.inputs()),
             ..host.clone()
@@ -164,7 +164,7 @@ impl Settings {
 
     /// The time by which this host follows the schedule. It lags behind `now` by less than `ScheduleSplay`. The lag comes from a digest
     /// of the host's name and address, so it is the same each time, but differs between hosts.
-    pub fn clock(&self, host: &HostFacts, now: &Zoned) -> Zoned {
+    pub fn clock(&self, host: &HostFacts, now: &ZonedDateTime) -> ZonedDateTime {
         let address = host
             .interfaces
             .iter()
@@ -177,7 +177,7 @@ impl Settings {
     }
 
     /// Whether a class of the schedule is true now.
-    pub fn due(&self, host: &HostFacts, now: &Zoned) -> bool {
+    pub fn due(&self, host: &HostFacts, now: &ZonedDateTime) -> bool {
         let context = facts::initial_context(host, now);
         self.schedule.iter().any(|class| context.holds(class))
     }
@@ -202,7 +202,7 @@ mod tests {
         Settings::from_context(&context)
     }
 
-    fn at(text: &str) -> Zoned {
+    fn at(text: &str) -> ZonedDateTime {
         format!("{text}[UTC]").parse().unwrap()
     }
 

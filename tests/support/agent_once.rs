@@ -62,7 +62,7 @@ pub fn run_as_told(paths: &Paths, policy: Option<&Path>, port: u16) -> Said {
         sources: &mut Servers::new(paths, Vec::new(), true).on_port(port),
         sink: &mut said,
         levels: Levels::default(),
-        now: jiff::Zoned::now(),
+        now: jiff::ZonedDateTime::now(),
         env: std::collections::HashMap::new(),
     });
     said.status = ending.status;

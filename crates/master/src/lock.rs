@@ -36,7 +36,7 @@ impl PushLock {
             lock::exclusive(&file)?;
         }
 
-        let since = jiff::Zoned::now().strftime("%H:%M:%S");
+        let since = jiff::ZonedDateTime::now().strftime("%H:%M:%S");
         let holder = format!("{purpose} by {}, PID {}, since {since}", caller(), std::process::id());
         // The description is optional: a full disk must not prevent a retry.
         let _ = file.set_len(0).and_then(|()| file.write_all(holder.as_bytes()));

@@ -1,7 +1,7 @@
 //! Lines of an authorized_keys file, see sshd(8).
 
 use bstr::{BString, ByteSlice};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 use dsau_base::digest;
@@ -82,7 +82,7 @@ impl Key {
     }
 
     /// Whether the option `expiry-time` has passed.
-    pub fn has_expired(&self, now: &Zoned) -> bool {
+    pub fn has_expired(&self, now: &ZonedDateTime) -> bool {
         split_options(self.parts().0).iter().any(|option| {
             let time = option
                 .strip_prefix(b"expiry-time=\"")
@@ -232,7 +232,7 @@ fn split_options(text: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// `YYYYMMDD[HHMM[SS]]`, in UTC if `z` or `utc` follows.
-fn expiry(text: &[u8], local: TimeZone) -> Option<Zoned> {
+fn expiry(text: &[u8], local: TimeZone) -> Option<ZonedDateTime> {
     let utc = text.strip_suffix(b"z").or_else(|| text.strip_suffix(b"utc"));
     let digits = utc
         .unwrap_or(text)
@@ -241,7 +241,7 @@ fn expiry(text: &[u8], local: TimeZone) -> Option<Zoned> {
         .filter(|digits| [8, 12, 14].contains(&digits.len()))?;
     let time = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", format!("{digits:0<14}")).ok()?;
     let zone = if utc.is_some() { TimeZone::UTC } else { local };
-    time.to_zoned(zone).ok()
+    time.to_zoned_datetime(zone).ok()
 }
 
 /// The rest of a line after its options, which end at the first blank outside of double quotes.

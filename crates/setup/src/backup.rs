@@ -195,7 +195,7 @@ impl Backups {
         };
         let stamp = jiff::Timestamp::from_second(modified).map_err(io::Error::other)?;
         let stamp = stamp
-            .to_zoned(jiff::tz::TimeZone::system())
+            .to_zoned_datetime(jiff::tz::TimeZone::system())
             .strftime("v_%Y%m%d%H%M%S")
             .to_string();
         let old = self.unused_dir(&stamp);

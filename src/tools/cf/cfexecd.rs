@@ -7,7 +7,7 @@ use std::fs;
 use std::io::IsTerminal;
 
 use clap::Args;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use log::{LevelFilter, debug, info, warn};
 
 use crate::sched::{self, AgentRun, Outputs, RunLock, SchedError, Settings, Unsent};
@@ -147,7 +147,7 @@ fn fail(error: SchedError) -> Fail {
 impl Scheduler {
     /// `-p`: prints the settings of the policy.
     fn show(&self) -> Result<Exit, Fail> {
-        let settings = match Settings::read(&self.paths, &self.host, &Zoned::now()) {
+        let settings = match Settings::read(&self.paths, &self.host, &ZonedDateTime::now()) {
             Ok(settings) => settings,
             Err(errors) => {
                 for error in &errors {
@@ -197,7 +197,7 @@ impl Scheduler {
             return Ok(Exit::Done);
         }
 
-        let now = Zoned::now();
+        let now = ZonedDateTime::now();
         let state = self.paths.state();
         // If the agent cannot be run, for example on a full disk, alerts are still due. So each such failure goes through `abort`.
         let abort = |fail: Fail| {
@@ -280,7 +280,7 @@ impl Scheduler {
     }
 
     /// Reads the settings of the policy, and sends the alerts of a master that they ask for. Returns the settings.
-    fn check_for_alerts(&self, now: &Zoned) -> Settings {
+    fn check_for_alerts(&self, now: &ZonedDateTime) -> Settings {
         let settings = Settings::read(&self.paths, &self.host, now).unwrap_or_else(|errors| {
             log_errors(&errors);
             Settings::default()

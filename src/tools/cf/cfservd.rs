@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use log::{LevelFilter, info, warn};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -208,7 +208,7 @@ struct Daemon {
     stop: Arc<AtomicUsize>,
     /// Not 0 after SIGHUP.
     reread: Arc<AtomicUsize>,
-    started: Zoned,
+    started: ZonedDateTime,
     /// Last update of the "last seen" file, and the thread that writes it.
     last_saved: Instant,
     saver: Option<thread::JoinHandle<()>>,
@@ -236,7 +236,7 @@ impl Daemon {
             wake,
             stop,
             reread,
-            started: Zoned::now(),
+            started: ZonedDateTime::now(),
             last_saved: Instant::now(),
             saver: None,
         })

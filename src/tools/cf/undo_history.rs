@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 
 use bstr::ByteVec;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use serde_json::{Value, json};
 
 use crate::tools::cf::policy_check;
@@ -55,7 +55,7 @@ pub fn answer(options: &UndoOptions, json: bool, dry_run: bool) -> Option<Result
 /// Reads the records of earlier runs in the state directory, and prints them as text or as JSON.
 struct UndoHistory {
     state: PathBuf,
-    now: Zoned,
+    now: ZonedDateTime,
     json: bool,
     out: Out,
 }
@@ -294,7 +294,7 @@ impl UndoHistory {
 
     fn moment(&self, at: i64) -> String {
         let moment = Timestamp::from_second(at).unwrap_or_default();
-        let moment = moment.to_zoned(self.now.time_zone().clone());
+        let moment = moment.to_zoned_datetime(self.now.time_zone().clone());
         moment.strftime("%Y-%m-%d %H:%M:%S").to_string()
     }
 }

@@ -222,7 +222,7 @@ fn compose(site: &Site, nodes: &ClusterNodes, news: &News<'_>, events: &[Event])
 }
 
 fn describe(event: &Event) -> String {
-    let time = event.timestamp().to_zoned(jiff::tz::TimeZone::system());
+    let time = event.timestamp().to_zoned_datetime(jiff::tz::TimeZone::system());
     format!(
         "{} {}",
         time.strftime("%Y-%m-%d %H:%M:%S %Z"),

@@ -24,7 +24,7 @@ const MAX_WARNINGS: usize = 5;
 const WARNING_INTERVAL: Duration = Duration::from_secs(2);
 
 fn newest(status: &HostStatus, zone: &TimeZone) -> String {
-    let text = |time: Timestamp| time.to_zoned(zone.clone()).strftime("%F %T").to_string();
+    let text = |time: Timestamp| time.to_zoned_datetime(zone.clone()).strftime("%F %T").to_string();
     status.newest.map_or_else(|| "none".to_string(), text)
 }
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueHint};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 use nix::poll::{PollFd, PollFlags, poll};
 
@@ -169,7 +169,7 @@ fn priorities(text: &str) -> Result<RangeInclusive<usize>, String> {
 }
 
 fn filter(options: &Options) -> Result<Filter, Fail> {
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let time = |text: &String| {
         query::parse_time(text, &now).map(record::stamp).ok_or_else(|| {
             Fail::usage(format!("invalid time '{text}'")).hint("examples: '2026-12-23 10:00', 10:00, today, -2h")

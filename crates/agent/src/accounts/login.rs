@@ -62,7 +62,7 @@ fn has_other_passwords() -> bool {
         .any(|module| !LOCAL.split(' ').any(|local| local == module))
 }
 
-pub(super) fn check_keys(keys: &[Key], now: &jiff::Zoned) -> Checked {
+pub(super) fn check_keys(keys: &[Key], now: &jiff::ZonedDateTime) -> Checked {
     refuse_if(keys.iter().any(|key| key.has_expired(now)), || {
         "the expiry-time of a named key has passed; change it, or remove the key".into()
     })
@@ -269,12 +269,18 @@ impl AclEntry {
             .ok()
             .flatten()
             .unwrap_or_default();
-        let parse = |bytes: &[u8]| AclEntry {
+        let parse = |bytes: &[u8; 8]| AclEntry {
             tag: bytes[0],
             permissions: bytes[2].into(),
             id: u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]),
         };
-        acl.get(4..).unwrap_or_default().chunks_exact(8).map(parse).collect()
+        acl.get(4..)
+            .unwrap_or_default()
+            .as_chunks()
+            .0
+            .iter()
+            .map(parse)
+            .collect()
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Host<'a> {
     pub store: Option<&'a Store>,
     pub is_dry: bool,
     /// The beginning of the run.
-    pub now: &'a jiff::Zoned,
+    pub now: &'a jiff::ZonedDateTime,
 }
 
 /// A key whose bytes are all `fill`.

@@ -49,7 +49,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
 }
 
 /// The names of the time zone: its current abbreviation, the one in the other half of the year, and the name (`Europe/Oslo`).
-fn names(now: &jiff::Zoned) -> Vec<String> {
+fn names(now: &jiff::ZonedDateTime) -> Vec<String> {
     let mut names = vec![now.strftime("%Z").to_string()];
     let half = now.checked_add(jiff::Span::new().weeks(26));
     names.extend(half.map(|then| then.strftime("%Z").to_string()));
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn zone_has_a_summer_and_a_winter_name() {
-        let now: jiff::Zoned = "2026-11-22T03:00:00+01:00[Europe/Oslo]".parse().unwrap();
+        let now: jiff::ZonedDateTime = "2026-11-22T03:00:00+01:00[Europe/Oslo]".parse().unwrap();
         assert_eq!(names(&now), ["CET", "CEST", "Europe/Oslo"]);
     }
 }

@@ -260,7 +260,7 @@ pub fn report(run: &mut Run<'_>) {
 fn report_one(run: &mut Run<'_>, owed: &Owed) {
     let at = jiff::Timestamp::from_second(owed.at).unwrap_or_default();
     let at = at
-        .to_zoned(run.query.now.time_zone().clone())
+        .to_zoned_datetime(run.query.now.time_zone().clone())
         .strftime("%Y-%m-%d %H:%M");
     let program = program_of(&owed.command);
     let effects = &mut run.effects;

@@ -63,7 +63,7 @@ impl AgentRun<'_> {
         report_files(parts, phase, used);
 
         let when = since
-            .to_zoned(parts.now.time_zone().clone())
+            .to_zoned_datetime(parts.now.time_zone().clone())
             .strftime("%Y-%m-%d %H:%M:%S");
         parts.report.error(format_args!(
             "{entry} is broken (see above); running the last valid policy, first read at {when}"

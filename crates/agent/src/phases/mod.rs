@@ -72,7 +72,7 @@ pub struct Setup<'a> {
     pub sink: &'a mut dyn Sink,
     /// What is printed.
     pub levels: Levels,
-    pub now: jiff::Zoned,
+    pub now: jiff::ZonedDateTime,
     /// Environment variables; a policy can use them like its own.
     pub env: HashMap<BString, BString>,
 }

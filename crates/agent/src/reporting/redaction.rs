@@ -166,7 +166,8 @@ impl Redaction {
             let escaped = &json[1..json.len() - 1];
             self.lines.extend([line, escaped].map(BString::from));
             if line.len() > LONG {
-                let pieces = line.as_bytes().chunks_exact(MIN_LENGTH_IN_FILE).take(MAX_PIECES);
+                let (chunks, _) = line.as_bytes().as_chunks::<MIN_LENGTH_IN_FILE>();
+                let pieces = chunks.iter().map(|chunk| chunk.as_slice()).take(MAX_PIECES);
                 self.lines
                     .extend(pieces.filter(|piece| is_masked(piece)).map(BString::from));
             }

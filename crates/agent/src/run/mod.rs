@@ -72,7 +72,7 @@ pub struct RunParts<'a> {
     pub(super) resources: Resources,
     /// What the earlier phases of a dry run would have done.
     pub(super) files: Planned,
-    pub(super) now: jiff::Zoned,
+    pub(super) now: jiff::ZonedDateTime,
 }
 
 impl<'a> Run<'a> {

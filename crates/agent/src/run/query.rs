@@ -29,7 +29,7 @@ pub struct Query<'a> {
     pub machine: &'a mut Machine,
     pub resources: Resources,
     /// The start of the run.
-    pub now: jiff::Zoned,
+    pub now: jiff::ZonedDateTime,
     /// Servers that did not answer in this run, and the error.
     pub dead_servers: HashMap<BString, String>,
     /// Connections to servers; see [`super::Run::with_source`].

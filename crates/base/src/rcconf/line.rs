@@ -48,7 +48,7 @@ impl Assignment {
     pub fn replace(&mut self, value: &[u8]) {
         if self.spaced {
             let length = self.word.len();
-            self.raw.splice(self.name.end..self.word.start, [b'=']);
+            self.raw.splice(self.name.end..self.word.start, *b"=");
             self.word = self.name.end + 1..self.name.end + 1 + length;
             self.spaced = false;
         }

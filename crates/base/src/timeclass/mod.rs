@@ -1,7 +1,7 @@
 //! Time classes (`Hr03`, `Min00_05`, `Q1`, `Monday` …) and variables of a given local time:
 //! cfagent.conf(5).
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// Class names do not depend on the locale.
 pub const MONTHS: [&str; 12] = [
@@ -31,7 +31,7 @@ pub const WEEKDAYS: [&str; 7] = [
 ];
 
 /// The time classes: weekday, `Hr07`, `Min05`, `Min05_10`, `Q1`, `Hr07_Q1`, `Day5`, `November`, `Yr2026`, `GMT_Hr6`.
-pub fn classes(now: &Zoned) -> Vec<String> {
+pub fn classes(now: &ZonedDateTime) -> Vec<String> {
     let hour = now.hour();
     let minute = now.minute();
     let five = minute / 5 * 5;
@@ -52,7 +52,7 @@ pub fn classes(now: &Zoned) -> Vec<String> {
 }
 
 /// The special variables `date year month day hr min`, as name and value.
-pub fn variables(now: &Zoned) -> Vec<(&'static str, String)> {
+pub fn variables(now: &ZonedDateTime) -> Vec<(&'static str, String)> {
     vec![
         ("date", date_text(now)),
         ("year", now.year().to_string()),
@@ -64,12 +64,12 @@ pub fn variables(now: &Zoned) -> Vec<(&'static str, String)> {
 }
 
 /// ctime(3) with `_` for blanks: `Sat_Nov_21_20:48:37_2026`.
-pub fn date_text(now: &Zoned) -> String {
+pub fn date_text(now: &ZonedDateTime) -> String {
     ctime(now).replace(' ', "_")
 }
 
 /// ctime(3) without the newline: `Sat Nov 21 20:48:37 2026`.
-pub fn ctime(now: &Zoned) -> String {
+pub fn ctime(now: &ZonedDateTime) -> String {
     let weekday = weekday(now);
     let month = month(now);
     let day = now.day();
@@ -84,11 +84,11 @@ pub fn ctime(now: &Zoned) -> String {
     )
 }
 
-fn weekday(now: &Zoned) -> &'static str {
+fn weekday(now: &ZonedDateTime) -> &'static str {
     WEEKDAYS[usize::from(now.weekday().to_monday_zero_offset().unsigned_abs()) % 7]
 }
 
-fn month(now: &Zoned) -> &'static str {
+fn month(now: &ZonedDateTime) -> &'static str {
     MONTHS[usize::from(now.month().unsigned_abs() - 1) % 12]
 }
 
@@ -96,7 +96,7 @@ fn month(now: &Zoned) -> &'static str {
 mod tests {
     use super::*;
 
-    fn at(text: &str) -> Zoned {
+    fn at(text: &str) -> ZonedDateTime {
         text.parse().unwrap()
     }
 

@@ -123,13 +123,13 @@ impl History {
             .mode(0o600)
             .open(&self.file)?;
         // Read the last byte. An empty file counts as ending in a line break.
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         if let Some(offset) = file.metadata()?.len().checked_sub(1) {
             std::os::unix::fs::FileExt::read_exact_at(&file, &mut last, offset)?;
         }
 
         // After a power cut or on a full disk, the last line may be incomplete. The new events must then begin on a line of their own.
-        let separator: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
+        let separator: &[u8] = if last == *b"\n" { b"" } else { b"\n" };
         file.write_all(&[separator, &lines(&new)?].concat())
     }
 

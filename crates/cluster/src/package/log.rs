@@ -63,7 +63,7 @@ impl PackageLog {
 
     /// Adds a line with time and node. A full disk must not stop a package, so errors are ignored.
     pub fn line(&self, text: &str) {
-        let time = jiff::Zoned::now().strftime("%b %e %H:%M:%S").to_string();
+        let time = jiff::ZonedDateTime::now().strftime("%b %e %H:%M:%S").to_string();
         let line = format!("{time} - Node \"{}\": {text}\n", self.node);
         let _ = (&self.file).write_all(line.as_bytes());
     }

@@ -205,10 +205,8 @@ impl Head<'_> {
         let text = String::from_utf8_lossy(&output.stdout);
         let words: Vec<&str> = text.split('\0').collect();
         let mut variables = Variables::default();
-        for row in words.chunks_exact(3) {
-            if let [name, index, value] = row
-                && !value.is_empty()
-            {
+        for [name, index, value] in words.as_chunks().0 {
+            if !value.is_empty() {
                 let array = variables.0.entry(name.to_string()).or_default();
                 array.insert(index.parse().unwrap_or_default(), value.to_string());
             }

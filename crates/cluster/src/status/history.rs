@@ -41,7 +41,7 @@ pub fn table(events: &[&Event], zone: &TimeZone) -> String {
     let header = ["TIME", "EVENT", "PACKAGE", "FROM", "TO", "WHO", "CAUSE"].map(String::from);
     let field = |text: Option<&str>| dsau_base::log::clean(text.unwrap_or("-"));
     let row = |event: &&Event| {
-        let time = event.timestamp().to_zoned(zone.clone());
+        let time = event.timestamp().to_zoned_datetime(zone.clone());
         [
             time.strftime("%Y-%m-%d %H:%M:%S").to_string(),
             event.kind.name().to_string(),

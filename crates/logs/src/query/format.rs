@@ -104,7 +104,7 @@ impl Formatter {
                 Format::ShortIso | Format::ShortIsoPrecise => ("%Y-%m-%dT%H:%M:%S", "%:z"),
                 _ => ("%s", ""),
             };
-            let time = time.to_zoned(self.zone.clone());
+            let time = time.to_zoned_datetime(self.zone.clone());
             self.before_fraction = time.strftime(before).to_string();
             self.after_fraction = time.strftime(after).to_string();
             self.second.copy_from_slice(&record.stamp[..SECOND]);

@@ -2,14 +2,14 @@
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use dsau_base::text::parse_duration as duration;
 
 const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 
 /// `None`: the text is not a time. Times without a zone are in that of `now`.
-pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
+pub fn parse_time(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     let text = text.trim();
     if let Some(text) = text.strip_suffix(" UTC") {
         return parse_time(text, &now.with_time_zone(TimeZone::UTC));
@@ -20,7 +20,12 @@ pub fn parse_time(text: &str, now: &Zoned) -> Option<Timestamp> {
         && WEEKDAYS.contains(&day)
     {
         let time = parse_time(rest, now)?;
-        return (time.to_zoned(now.time_zone().clone()).strftime("%a").to_string() == day).then_some(time);
+        return (time
+            .to_zoned_datetime(now.time_zone().clone())
+            .strftime("%a")
+            .to_string()
+            == day)
+            .then_some(time);
     }
     if let Some((rest, zone)) = text.rsplit_once(' ')
         && zone.bytes().all(|byte| byte.is_ascii_uppercase())
@@ -68,7 +73,7 @@ mod tests {
     #[test]
     fn journalctl_forms_are_read() {
         let now: Timestamp = "2026-03-10T12:00:00Z".parse().unwrap();
-        let now = now.to_zoned(TimeZone::fixed(jiff::tz::offset(2)));
+        let now = now.to_zoned_datetime(TimeZone::fixed(jiff::tz::offset(2)));
         for (text, expected) in [
             ("yesterday", "2026-03-08T22:00:00Z"),
             ("9:30", "2026-03-10T07:30:00Z"),
@@ -89,7 +94,7 @@ mod tests {
 
     #[test]
     fn times_of_systemctl_are_read() {
-        let now = Timestamp::UNIX_EPOCH.to_zoned(TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap());
+        let now = Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap());
         for (text, expected) in [
             ("Sat 2026-12-26 05:00:00", "2026-12-26T04:00:00Z"),
             ("Sat 2026-12-26 23:30:00 UTC", "2026-12-26T23:30:00Z"),

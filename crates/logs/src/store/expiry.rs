@@ -171,7 +171,7 @@ pub fn expire(store: &Store, settings: &Settings, now: Timestamp) -> Result<Hash
 /// The age of a file counts from its last write: the backlog of a host that was away is kept for the full time too.
 fn expire_by_age(store: &Store, keep_days: Option<u64>, now: Timestamp) -> Result<Vec<Usage>, Error> {
     let keep = keep_days.map(|days| Duration::from_secs(days.saturating_mul(86_400)));
-    let oldest = keep.and_then(|keep| SystemTime::from(now).checked_sub(keep));
+    let oldest = keep.and_then(|keep| SystemTime::try_from(now).ok()?.checked_sub(keep));
     let mut hosts: Vec<Usage> = Vec::new();
     for LogDir { host, dir, .. } in logs(store)? {
         // The logs of one host are adjacent, and add up to one `Usage`.
@@ -210,7 +210,10 @@ mod tests {
         fs::create_dir_all(store.host_dir(host)).unwrap();
         let path = plain_file(&store.host_dir(host), day_of(time));
         fs::write(&path, vec![b'\n'; bytes]).unwrap();
-        File::open(&path).unwrap().set_modified(time.into()).unwrap();
+        File::open(&path)
+            .unwrap()
+            .set_modified(time.try_into().unwrap())
+            .unwrap();
         path
     }
 

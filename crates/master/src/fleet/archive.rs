@@ -534,7 +534,7 @@ mod tests {
         for (failed, now) in [(0, 100), (1, 200)] {
             archive.file(b"key", "10.0.0.1", "c1", report(failed, 0), now).unwrap();
             let file = fs::File::open(archive.dir.join(&archive.files().unwrap()[0])).unwrap();
-            file.set_modified(jiff::Timestamp::from_second(now).unwrap().into())
+            file.set_modified(jiff::Timestamp::from_second(now).unwrap().try_into().unwrap())
                 .unwrap();
             archive.publish(&records, "n1.x").unwrap();
             let all = Archive::below(&records).all().unwrap();

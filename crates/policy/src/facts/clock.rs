@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 /// The time zone of this machine, tzfile(5).
@@ -12,11 +12,11 @@ const MAX_ZONE_FILE: u64 = 64 << 10;
 
 /// The current time in the zone of `TZ` or `/etc/localtime`. The file is read directly, because finding the name of its zone
 /// among all installed ones takes longer than a small run.
-pub fn now() -> Zoned {
+pub fn now() -> ZonedDateTime {
     let has_tz = std::env::var_os("TZ").is_some_and(|zone| !zone.is_empty());
     match (has_tz, local()) {
-        (false, Some(zone)) => jiff::Timestamp::now().to_zoned(zone),
-        _ => Zoned::now(),
+        (false, Some(zone)) => jiff::Timestamp::now().to_zoned_datetime(zone),
+        _ => ZonedDateTime::now(),
     }
 }
 
@@ -37,7 +37,7 @@ mod tests {
     #[test]
     fn local_time_uses_the_system_zone() {
         let ours = now();
-        let theirs = Zoned::now();
+        let theirs = ZonedDateTime::now();
         assert_eq!(ours.offset(), theirs.offset());
         assert_eq!(ours.strftime("%Z").to_string(), theirs.strftime("%Z").to_string());
         assert!(ours.duration_until(&theirs).as_secs() < 10);

@@ -33,7 +33,7 @@ pub use identity::{IDENTITY_FILE, Identity};
 pub use machine::Machine;
 pub use measure::{MEASURES, Measure, measure};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 use crate::Context;
 use dsau_base::timeclass;
@@ -42,7 +42,7 @@ use dsau_base::timeclass;
 pub const LANGUAGE_VERSION: &str = "2.2.10";
 
 /// The hard classes and special variables at the start of a run.
-pub fn initial_context(host: &HostFacts, now: &Zoned) -> Context {
+pub fn initial_context(host: &HostFacts, now: &ZonedDateTime) -> Context {
     let mut context = Context::default();
     for class in host.classes().iter().chain(&timeclass::classes(now)) {
         context.define(class);

@@ -30,7 +30,7 @@ pub struct Backup {
     /// Added to the name, usually `.cfsaved`.
     pub suffix: BString,
     /// The start of the run, for a name with a time stamp; `None` for a single backup.
-    pub stamp: Option<jiff::Zoned>,
+    pub stamp: Option<jiff::ZonedDateTime>,
     /// The directory that backups are moved to, and the character that stands for `/` in their names.
     pub repository: Option<(PathBuf, u8)>,
 }

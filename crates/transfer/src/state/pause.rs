@@ -137,7 +137,7 @@ impl fmt::Display for Pause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = |at: i64| {
             let at = jiff::Timestamp::from_second(at).unwrap_or_default();
-            at.to_zoned(jiff::tz::TimeZone::system())
+            at.to_zoned_datetime(jiff::tz::TimeZone::system())
                 .strftime("%F %R %Z")
                 .to_string()
         };

@@ -69,10 +69,15 @@ pub struct Identity {
     server: Arc<ServerConfig>,
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange; SECURITY.md says so")]
+fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 impl Identity {
     /// Prepares a key for handshakes.
     pub fn new(key: &PrivateKey) -> Result<Self, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(provider());
         let der = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.pkcs8()));
         let signing = provider.key_provider.load_private_key(der).map_err(protocol)?;
         // In place of a certificate (RFC 7250, 3).

@@ -49,7 +49,7 @@ pub struct KeylessServer {
 
 impl KeylessServer {
     pub fn new(key: PublicKey) -> Result<Self, TlsError> {
-        let mut provider = rustls::crypto::ring::default_provider();
+        let mut provider = super::provider();
         provider.secure_random = &FixedNonceRng;
         provider.cipher_suites = provider.cipher_suites.into_iter().map(recording_suite).collect();
         let provider = Arc::new(provider);
@@ -106,7 +106,7 @@ impl SecureRandom for FixedNonceRng {
                 space.copy_from_slice(&nonce);
                 Ok(())
             }
-            None => rustls::crypto::ring::default_provider().secure_random.fill(space),
+            None => super::provider().secure_random.fill(space),
         }
     }
 }

@@ -117,7 +117,7 @@ pub fn keep_older(path: &Path) -> Result<(), WizardError> {
         return Ok(());
     }
 
-    let stamp = jiff::Zoned::now().strftime(".v_%Y%m%d%H%M%S").to_string();
+    let stamp = jiff::ZonedDateTime::now().strftime(".v_%Y%m%d%H%M%S").to_string();
     let named = |n: u32| {
         let mut name = path.as_os_str().to_os_string();
         name.push(&stamp);

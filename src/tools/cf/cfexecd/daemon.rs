@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use log::{error, info, warn};
 use sd_notify::NotifyState;
 
@@ -45,7 +45,7 @@ pub(super) fn run(scheduler: &Scheduler, pid_file: &PidFile, foreground: bool) -
             policy.forget();
         }
 
-        let now = Zoned::now();
+        let now = ZonedDateTime::now();
         // The loop runs about every second, but the schedule is consulted only when a new minute has begun.
         let current_minute = |settings: &Settings| settings.clock(&scheduler.host, &now).timestamp().as_second() / 60;
         if minute != Some(current_minute(&policy.settings)) {
@@ -128,7 +128,7 @@ impl ServiceManager {
     }
 
     /// Called once per loop.
-    fn report(&mut self, running: bool, now: &Zoned) {
+    fn report(&mut self, running: bool, now: &ZonedDateTime) {
         if running && !self.running {
             self.last_start = Some(now.strftime("%Y-%m-%d %H:%M:%S").to_string());
         }
@@ -174,7 +174,7 @@ struct Policy {
 }
 
 impl Policy {
-    fn settings(&mut self, scheduler: &Scheduler, now: &Zoned) -> &Settings {
+    fn settings(&mut self, scheduler: &Scheduler, now: &ZonedDateTime) -> &Settings {
         // `seen` is empty before the first reading, and after `forget`.
         let changed = self.seen.is_empty() || self.seen.iter().any(|(path, time)| stamp(path) != *time);
         if changed {
@@ -240,7 +240,7 @@ mod tests {
         fs::write(inputs.join("cf.main"), "control:\n schedule = ( Min30\n").unwrap();
 
         let mut policy = Policy::default();
-        let now = Zoned::now();
+        let now = ZonedDateTime::now();
         let mut schedule = || -> Vec<String> {
             let settings = policy.settings(&scheduler, &now);
             settings.schedule.iter().map(|class| class.text().to_string()).collect()

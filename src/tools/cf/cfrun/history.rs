@@ -169,7 +169,7 @@ fn as_json(push: &Push, is_certain: Option<bool>, is_running: bool) -> String {
 
 fn local_time(seconds: i64) -> String {
     let at = jiff::Timestamp::from_second(seconds).unwrap_or_default();
-    let at = at.to_zoned(jiff::tz::TimeZone::system());
+    let at = at.to_zoned_datetime(jiff::tz::TimeZone::system());
     at.strftime("%Y-%m-%d %H:%M").to_string()
 }
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use bstr::BString;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use log::{error, info, warn};
 
 use dsau_agent::last_good::{PolicySnapshot, Reader};
@@ -40,7 +40,7 @@ pub struct Policy {
     /// The stamps of [`NODE_LISTS`] when the policy was read.
     node_lists: [Option<Stamp>; 2],
     /// When the policy in force was loaded.
-    since: Zoned,
+    since: ZonedDateTime,
 }
 
 /// What shows that a file has changed: inode, size, mtime in seconds and nanoseconds, and the nanoseconds of ctime.
@@ -85,14 +85,14 @@ impl Policy {
                 .collect(),
             watched: Vec::new(),
             node_lists: [None; 2],
-            since: Zoned::now(),
+            since: ZonedDateTime::now(),
         }
     }
 
     /// Reads the policy. Its files are watched from then on, even if they have errors.
     pub fn read(&mut self) -> Result<Config, Vec<PolicyError>> {
         let host = HostFacts::detect();
-        let now = Zoned::now();
+        let now = ZonedDateTime::now();
         let context = initial_context(&host, &now);
         let mut world = Machine::new(&self.paths, host);
         let mut reader = Reader::recording(&mut world, now.timestamp().as_second(), false);
@@ -131,10 +131,10 @@ impl Policy {
             .ok()
             .filter(|kept| !kept.is_empty())?;
         let since = jiff::Timestamp::from_second(kept.since).unwrap_or_default();
-        self.since = since.to_zoned(jiff::tz::TimeZone::system());
+        self.since = since.to_zoned_datetime(jiff::tz::TimeZone::system());
 
         let host = HostFacts::detect();
-        let context = initial_context(&host, &Zoned::now());
+        let context = initial_context(&host, &ZonedDateTime::now());
         let mut world = Machine::new(&self.paths, host);
         let mut reader = Reader::replaying(&mut world, kept);
         let (mut config, program) = load(self.entry.as_ref(), &self.options, context, &mut reader).ok()?;
@@ -195,7 +195,7 @@ impl Policy {
             // A missing policy is read without an error, but leaves no files to watch.
             Ok(config) if !self.watched.is_empty() => {
                 server.reconfigure(config);
-                self.since = Zoned::now();
+                self.since = ZonedDateTime::now();
                 info!("reloaded the policy");
             }
             Ok(_) => {
@@ -213,6 +213,6 @@ impl Policy {
 }
 
 /// The format of ctime(3).
-pub fn time(moment: &Zoned) -> String {
+pub fn time(moment: &ZonedDateTime) -> String {
     moment.strftime("%a %b %e %H:%M:%S %Y").to_string()
 }

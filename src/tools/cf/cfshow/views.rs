@@ -4,7 +4,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -106,7 +106,7 @@ pub(super) struct Query {
     pub file: Option<PathBuf>,
     /// The number of runs for `--last`.
     pub runs: usize,
-    now: Zoned,
+    now: ZonedDateTime,
     host: String,
 }
 
@@ -124,7 +124,7 @@ impl Query {
             dir,
             file,
             runs: 1,
-            now: Zoned::now(),
+            now: ZonedDateTime::now(),
             host: HostName::new(&kernel_host_name()).short().to_string(),
         }
     }
@@ -148,7 +148,7 @@ impl Query {
     /// Seconds since the epoch as local time: `Sat Nov 21 20:49:25 2026`.
     fn ctime(&self, at: i64) -> String {
         let moment = Timestamp::from_second(at).unwrap_or_default();
-        let moment = moment.to_zoned(self.now.time_zone().clone());
+        let moment = moment.to_zoned_datetime(self.now.time_zone().clone());
         moment.strftime("%a %b %e %H:%M:%S %Y").to_string()
     }
 

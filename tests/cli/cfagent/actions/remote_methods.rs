@@ -144,7 +144,7 @@ impl Pair {
                 verbose: how.verbose,
                 ..Levels::default()
             },
-            now: jiff::Zoned::now().checked_add(later).unwrap(),
+            now: jiff::ZonedDateTime::now().checked_add(later).unwrap(),
             env: std::collections::HashMap::new(),
         });
         Said {

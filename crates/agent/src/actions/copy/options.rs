@@ -88,7 +88,7 @@ pub enum Backups {
     #[default]
     On,
     /// The names of the backups contain this time.
-    Stamped(jiff::Zoned),
+    Stamped(jiff::ZonedDateTime),
 }
 
 /// What happens if the destination has an object of another type than the source. See [`super::type_change`].
@@ -357,7 +357,7 @@ impl CopyOptions {
     }
 
     /// The time in the names of backups, if they have one.
-    pub fn backup_stamp(&self) -> Option<jiff::Zoned> {
+    pub fn backup_stamp(&self) -> Option<jiff::ZonedDateTime> {
         match &self.backups {
             Backups::Stamped(time) => Some(time.clone()),
             Backups::Off | Backups::On => None,

@@ -139,7 +139,7 @@ pub(super) fn owe_reverted(run: &Run<'_>, reverter: &Watch, restored: &BTreeSet<
 pub fn watch_after_method(run: &mut Run<'_>, start: SystemTime) {
     let paths = run.query.paths;
     let own = run.agent_id();
-    let run_start = SystemTime::from(run.query.now.timestamp());
+    let run_start = SystemTime::try_from(run.query.now.timestamp()).unwrap_or(start);
     for (key, spec) in rules::candidates(&run.query) {
         let Some(watch) = run.effects.state.services.by_key.get_mut(&key) else {
             continue;

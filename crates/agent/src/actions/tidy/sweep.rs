@@ -30,7 +30,7 @@ const LOG_LIMIT: u64 = 256 << 10;
 
 /// Appends to the log of a home directory. The log is replaced as a whole and belongs to the owner of the directory, who may
 /// have put a link there.
-fn append_log(home: &Path, deleted: &[BString], now: &jiff::Zoned) -> io::Result<()> {
+fn append_log(home: &Path, deleted: &[BString], now: &jiff::ZonedDateTime) -> io::Result<()> {
     use io::{Read, Seek, SeekFrom};
     let dir = Dir::open(home)?;
     let owner = dir.self_meta()?;

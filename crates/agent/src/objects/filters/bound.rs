@@ -5,7 +5,7 @@ use jiff::ToSpan;
 use jiff::civil::DateTime;
 
 /// Parses one end of the range `name`. The result is in bytes, nanoseconds since the epoch, or seconds of processor time.
-pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, String> {
+pub(crate) fn read(name: &str, value: &BStr, now: &jiff::ZonedDateTime) -> Result<i128, String> {
     let text = value.to_str_lossy();
     let text = text.trim();
     if text.eq_ignore_ascii_case("inf") {
@@ -47,7 +47,7 @@ pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, 
                 0,
             );
             let zoned = date
-                .and_then(|date| date.to_zoned(now.time_zone().clone()))
+                .and_then(|date| date.to_zoned_datetime(now.time_zone().clone()))
                 .map_err(|e| e.to_string())?;
             Ok(zoned.timestamp().as_nanosecond())
         }
@@ -81,7 +81,7 @@ pub(crate) fn read(name: &str, value: &BStr, now: &jiff::Zoned) -> Result<i128, 
 mod tests {
     use super::*;
 
-    fn now() -> jiff::Zoned {
+    fn now() -> jiff::ZonedDateTime {
         "2026-11-21T20:00:00+00:00[UTC]".parse().unwrap()
     }
 

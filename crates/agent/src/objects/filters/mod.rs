@@ -104,7 +104,7 @@ pub(crate) fn by_name(query: &Query<'_>, names: &[BString]) -> Result<Filters, S
     Ok(Filters(filters))
 }
 
-fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::Zoned) -> Result<Filter, String> {
+fn read<'a>(pairs: impl Iterator<Item = (&'a BStr, BString)>, now: &jiff::ZonedDateTime) -> Result<Filter, String> {
     let mut criteria: Vec<Condition> = Vec::new();
     let mut result = None;
     let mut define = Vec::new();
@@ -307,7 +307,7 @@ fn process_fits(condition: &Condition, columns: &Columns<'_>) -> bool {
 mod tests {
     use super::*;
 
-    fn now() -> jiff::Zoned {
+    fn now() -> jiff::ZonedDateTime {
         "2026-11-21T20:00:00+00:00[UTC]".parse().unwrap()
     }
 

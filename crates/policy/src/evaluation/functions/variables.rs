@@ -213,7 +213,7 @@ fn array(call: &Call, variable: &BString, env: &mut Env, table: bool) -> Result<
             // A line `KEY,NAME,VALUE,NAME,VALUE` sets `variable[KEY][NAME]`.
             (true, true) => {
                 if let [key, rest @ ..] = fields.as_slice() {
-                    for pair in rest.chunks_exact(2) {
+                    for pair in rest.as_chunks::<2>().0 {
                         env.context
                             .set(element(variable, &[key, &pair[0]]), escape_dollars(&pair[1]));
                     }

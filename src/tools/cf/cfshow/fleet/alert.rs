@@ -29,7 +29,7 @@ pub(super) fn now(paths: &Paths) -> Result<Exit, Fail> {
     };
 
     let host = HostFacts::detect();
-    let settings = match Settings::read(paths, &host, &jiff::Zoned::now()) {
+    let settings = match Settings::read(paths, &host, &jiff::ZonedDateTime::now()) {
         Ok(settings) => settings,
         Err(errors) => {
             for error in &errors {

@@ -200,7 +200,7 @@ pub(super) fn history(host: &HostView, overview: &Overview) -> Vec<String> {
 
 fn local_time(at: i64) -> String {
     let time = jiff::Timestamp::from_second(at).unwrap_or_default();
-    time.to_zoned(jiff::tz::TimeZone::system())
+    time.to_zoned_datetime(jiff::tz::TimeZone::system())
         .strftime("%F %T")
         .to_string()
 }
