@@ -98,7 +98,7 @@ fn sendmail() -> Option<&'static str> {
 }
 
 /// Some implementations of sendmail(8) deliver before they exit.
-const SENDMAIL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const SENDMAIL_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The statuses of sendmail(8) after which another attempt cannot succeed: `EX_USAGE`, `EX_DATAERR`, `EX_NOUSER` and `EX_NOHOST`.
 const PERMANENT_FAILURES: [i32; 4] = [64, 65, 67, 68];

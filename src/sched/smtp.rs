@@ -22,11 +22,11 @@ pub struct Mail {
 /// The time-out of a connection to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time-out of one command (RFC 5321, section 4.5.3.2).
-const STEP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(5);
 /// The time-out of the reply to the message.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const MESSAGE_TIMEOUT: Duration = Duration::from_mins(10);
 /// The time-out of the session.
-const TOTAL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const TOTAL_TIMEOUT: Duration = Duration::from_mins(30);
 /// Bytes of one reply.
 const MAX_REPLY: usize = 8 << 10;
 /// Bytes per write, so that the time-out is checked in between.

@@ -54,8 +54,7 @@ impl Concern {
 /// `start` is the beginning of a file.
 pub(crate) fn is_web_page(start: &[u8]) -> bool {
     let text = start
-        .strip_prefix(b"\xef\xbb\xbf")
-        .unwrap_or(start)
+        .trim_prefix(b"\xef\xbb\xbf")
         .trim_ascii_start()
         .to_ascii_lowercase();
     text.starts_with(b"<!doctype html") || text.starts_with(b"<html")

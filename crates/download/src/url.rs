@@ -100,7 +100,7 @@ fn server_name(url: &str) -> Option<String> {
     let server = authority.rsplit('@').next()?.to_ascii_lowercase();
     let has_port = !server.ends_with(']') && server.contains(':');
     match scheme {
-        "https" => Some(server.strip_suffix(":443").unwrap_or(&server).into()),
+        "https" => Some(server.trim_suffix(":443").into()),
         "http" if has_port => Some(server),
         "http" => Some(format!("{server}:80")),
         _ => None,

@@ -418,10 +418,7 @@ impl Run<'_> {
             Ok(0) => None,
             Ok(_) => {
                 let last = dsau_base::log::clean(&last.to_string());
-                Some((
-                    FailureKind::Failed,
-                    last.strip_prefix("cfagent: ").unwrap_or(&last).to_string(),
-                ))
+                Some((FailureKind::Failed, last.trim_prefix("cfagent: ").to_string()))
             }
             Err(error) => Some(failure(&self.hosts[number].name, &error)),
         }
@@ -533,7 +530,7 @@ fn failure(host: &str, error: &SourceError) -> (FailureKind, String) {
         _ => format!("{host} refused"),
     };
     let cause = error.to_string();
-    let cause = cause.strip_prefix(&format!("{host}: ")).unwrap_or(&cause);
+    let cause = cause.trim_prefix(&format!("{host}: "));
     let kind = match error {
         SourceError::Unreachable(_) => FailureKind::Unreachable,
         _ => FailureKind::Failed,

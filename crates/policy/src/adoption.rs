@@ -31,7 +31,7 @@ pub struct AdoptedPaths {
 
 /// Whether a word of [`ADOPT_PATHS`] is an absolute path, perhaps after a minus sign, that names its place directly.
 pub fn is_valid(word: &[u8]) -> bool {
-    let path = word.strip_prefix(b"-").unwrap_or(word);
+    let path = word.trim_prefix(b"-");
     path.starts_with(b"/") && !path.contains_str(":/") && names(path).all(|name| name != b".." && name != b".")
 }
 

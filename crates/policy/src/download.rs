@@ -18,9 +18,7 @@ pub const MAX_DOWNLOAD_FILE: u64 = 64 << 10;
 /// A path without the suffixes of a secret, a template and a download.
 pub fn installed_name(path: &[u8]) -> &[u8] {
     let suffixes = [b".age", TEMPLATE_SUFFIX, DOWNLOAD_SUFFIX.as_bytes()];
-    suffixes
-        .iter()
-        .fold(path, |path, suffix| path.strip_suffix(*suffix).unwrap_or(path))
+    suffixes.iter().fold(path, |path, suffix| path.trim_suffix(*suffix))
 }
 
 /// The path at which a download is served: `path`, which is relative to the top of a site, without its suffix.

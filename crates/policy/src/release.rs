@@ -29,7 +29,7 @@ pub fn is_valid_path(path: &[u8]) -> bool {
 
 /// Whether a path names one object inside a release.
 pub fn is_valid_shared_path(path: &[u8]) -> bool {
-    let path = path.strip_suffix(b"/").unwrap_or(path);
+    let path = path.trim_suffix(b"/");
     let has_wildcard = path.find_byteset("*?[").is_some();
     !has_wildcard && path.split_str("/").all(|name| !matches!(name, b"" | b"." | b".."))
 }

@@ -67,7 +67,7 @@ const NAMES: [(MachineNeed, &str); 5] = [
 const TOLERANT_SERVICES: [&str; 2] = ["procps", "systemd-sysctl"];
 
 fn need_of_name(name: &[u8]) -> Option<MachineNeed> {
-    let name = name.strip_suffix(b".service").unwrap_or(name);
+    let name = name.trim_suffix(b".service");
     NAMES
         .iter()
         .find(|(_, names)| names.split(' ').any(|known| known.as_bytes() == name))
@@ -113,7 +113,7 @@ pub(crate) fn leave_out_untestable(program: &mut Program) {
         if machine_need(rule, &program.context).is_none() {
             continue;
         }
-        let name = rule.promiser.strip_suffix(b".service").unwrap_or(&rule.promiser);
+        let name = rule.promiser.trim_suffix(b".service");
         if rule.section == Section::Services && TOLERANT_SERVICES.iter().any(|service| service.as_bytes() == name) {
             rule.attrs.0.retain(|attr| attr.name != "health");
         } else {

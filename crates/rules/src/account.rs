@@ -7,7 +7,7 @@ use dsau_policy::{Context, Rule, Section};
 
 /// Whether a user or group name is safe for the tools and their files. The tools may be stricter.
 pub fn is_name(name: &[u8]) -> bool {
-    let name = name.strip_suffix(b"$").unwrap_or(name);
+    let name = name.trim_suffix(b"$");
     name.iter()
         .all(|byte| byte.is_ascii_alphanumeric() || b"._-@".contains(byte))
         && name.first().is_some_and(|first| !b".-@".contains(first))

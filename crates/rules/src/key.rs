@@ -172,7 +172,7 @@ fn is_option(option: &[u8]) -> bool {
 
     match option.split_once_str("=") {
         Some((name, quoted)) => is_in(WITH_VALUE, name) && unquoted(quoted).is_some_and(|value| is_value(name, value)),
-        None => is_in(PLAIN_FLAGS, option) || is_in(NEGATABLE_FLAGS, option.strip_prefix(b"no-").unwrap_or(option)),
+        None => is_in(PLAIN_FLAGS, option) || is_in(NEGATABLE_FLAGS, option.trim_prefix(b"no-")),
     }
 }
 

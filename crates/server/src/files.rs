@@ -479,7 +479,7 @@ fn open_dir(path: &BStr) -> io::Result<Dir> {
 /// Opens a directory at or below `base` without following links below it.
 fn beneath(base: &BStr, path: &BStr) -> io::Result<Dir> {
     let top = Dir::open(&base.to_path_lossy())?;
-    let base = base.strip_suffix(b"/").unwrap_or(base);
+    let base = base.trim_suffix(b"/");
     let rest = path.strip_prefix(base).ok_or(io::ErrorKind::InvalidInput)?;
     top.dir_beneath(rest.trim_start_with(|c| c == '/').as_bstr())
 }

@@ -373,7 +373,7 @@ pub fn resolve_links(path: &BStr) -> BString {
 
 /// Whether a path is `base` or below it, compared by whole components.
 pub fn covers(base: &BStr, path: &BStr) -> bool {
-    let base = base.strip_suffix(b"/").unwrap_or(base);
+    let base = base.trim_suffix(b"/");
     match path.strip_prefix(base) {
         Some(rest) => rest.is_empty() || rest.starts_with(b"/"),
         None => false,

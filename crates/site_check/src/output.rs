@@ -124,7 +124,7 @@ impl Host<'_> {
         let is_rendered =
             source.is_class_directory || (name.is_empty() && !source.destination.ends_with(TEMPLATE_SUFFIX));
         if entry.kind == Kind::File && path.ends_with(ENCRYPTED) && self.site.tree.has_secrets {
-            name = name.strip_suffix(ENCRYPTED).unwrap_or(name);
+            name = name.trim_suffix(ENCRYPTED);
             content = Some(b"<secret>\n".to_vec());
             entry.mark_secret();
         } else if templates == Templates::Named {
@@ -140,7 +140,7 @@ impl Host<'_> {
         }
 
         if is_rendered && content.is_some() {
-            name = name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name);
+            name = name.trim_suffix(TEMPLATE_SUFFIX);
         }
         let destination: PathBuf = source
             .destination

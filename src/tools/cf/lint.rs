@@ -27,7 +27,7 @@ pub fn findings(programs: &[Program], hosts: &[String]) -> (Vec<SiteFinding>, bo
     let mut has_failed = all.iter().any(|known| known.finding.severity == Severity::Error);
     for finding in own_findings(programs, hosts, &site) {
         let path = std::path::absolute(&*finding.what.pos.file).unwrap_or_default();
-        let path = path.strip_prefix(&tree).unwrap_or(&path);
+        let path = path.trim_prefix(&tree);
         let pos = Pos {
             file: path.to_string_lossy().into(),
             ..finding.what.pos

@@ -198,7 +198,7 @@ impl Collation {
     /// The host of a line and its text. Counts lines without one.
     fn find_host<'a>(&mut self, line: &'a [u8], last: &mut Option<usize>) -> Option<(usize, &'a [u8])> {
         // A file saved on Windows may begin with a byte-order mark, and so may each of several that were concatenated.
-        let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+        let line = line.trim_prefix("\u{feff}".as_bytes());
         let Some((host, text)) = self.split_host(line) else {
             if !line.is_empty() {
                 self.stray += 1;
@@ -287,7 +287,7 @@ impl Collation {
         if separator.ends_with(b" ") {
             return Some((host, text));
         }
-        Some((host, text.strip_prefix(b" ").unwrap_or(text)))
+        Some((host, text.trim_prefix(b" ")))
     }
 
     /// The hosts by their output.

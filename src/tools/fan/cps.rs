@@ -142,7 +142,7 @@ fn print_raw(survey: &Survey) -> Result<(), Fail> {
     let mut out = Out::stdout();
     for (label, answer) in survey.labels.iter().zip(&survey.answers) {
         for line in answer.out.split_inclusive(|byte| *byte == b'\n') {
-            let line = line.strip_suffix(b"\n").unwrap_or(line);
+            let line = line.trim_suffix(b"\n");
             out.write_all(format!("{label}: ").as_bytes())
                 .and_then(|()| out.line(line))
                 .map_err(cannot_write)?;

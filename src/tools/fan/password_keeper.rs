@@ -28,7 +28,7 @@ use dsau_base::sys::session::{self, ProcessId};
 /// The name under which `dsau` is the keeper. Its standard input is the listening socket.
 const NAME: &str = "dsau-password-keeper";
 /// How long a password outlasts the last command that has used it, as by default in sudo(8).
-const IDLE_LIMIT: Duration = Duration::from_secs(15 * 60);
+const IDLE_LIMIT: Duration = Duration::from_mins(15);
 const POLL_MILLIS: u16 = 500;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_MESSAGE: u64 = 4096;

@@ -32,7 +32,7 @@ pub fn prefix(paths: &Paths) -> Option<PathBuf> {
 /// A path of an account, below `DSAU_ROOT`.
 pub fn below(paths: &Paths, path: &BString) -> PathBuf {
     let path = path.as_path();
-    paths.at("/").join(path.strip_prefix("/").unwrap_or(path))
+    paths.at("/").join(path.trim_prefix("/"))
 }
 
 pub struct Account {

@@ -31,7 +31,7 @@ pub fn files(sshd: &mut Sshd, paths: &Paths, database: &Database, account: &Acco
     let settings = sshd.settings(&database.identity(account));
     let mut files = Files::default();
     for pattern in settings.variants("authorizedkeysfile").concat() {
-        let expanded = sshd::expand(pattern.strip_prefix(b"~/").unwrap_or(&pattern), account);
+        let expanded = sshd::expand(pattern.trim_prefix(b"~/"), account);
         let has_wildcard = pattern.find_byteset("*?[").is_some();
         let name = match expanded {
             Some(name) if !has_wildcard => name,

@@ -146,7 +146,7 @@ pub(super) fn check_settings(settings: &Settings, identity: &Identity, account: 
             .map_or(pattern.as_slice(), |(user, _)| user);
         matches_user(user)
     };
-    let denies = |pattern: &BString| matches_user(pattern.strip_suffix(b"@*").unwrap_or(pattern));
+    let denies = |pattern: &BString| matches_user(pattern.trim_suffix(b"@*"));
     let has_group = |pattern: &BString| identity.groups.iter().any(|group| wildcard::matches(pattern, group));
     refuse("PubkeyAuthentication", is("pubkeyauthentication", "no"))?;
     refuse("DenyUsers", settings.fixed("denyusers").iter().any(denies))?;

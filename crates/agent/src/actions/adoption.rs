@@ -96,7 +96,7 @@ fn store(dir: &Dir, name: &BStr, top: &Path, path: &Path) -> io::Result<Option<P
         return Ok(None);
     };
 
-    let first = top.join(path.strip_prefix("/").unwrap_or(path));
+    let first = top.join(path.trim_prefix("/"));
     let parent = first.parent().unwrap_or(top);
     DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
     let originals = Dir::open(parent)?;

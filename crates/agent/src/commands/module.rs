@@ -9,7 +9,7 @@ use dsau_policy::World;
 
 /// Runs a module, and takes the classes and variables that it prints.
 pub fn run(run: &mut Run<'_>, entry: &BStr) {
-    let text = entry.strip_prefix(b"module:").unwrap_or(entry).as_bstr();
+    let text = entry.trim_prefix(b"module:").as_bstr();
     let (name, args) = text.split_once_str(" ").unwrap_or((text, b""));
     let name = name.as_bstr();
     let args = args.trim().as_bstr();

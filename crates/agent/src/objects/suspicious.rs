@@ -38,7 +38,7 @@ impl Suspicion {
 
     fn why(&self, name: &BStr, is_dir: bool) -> Option<&'static str> {
         let has_extension = |extension: &BString| {
-            let extension = extension.strip_prefix(b".").unwrap_or(extension);
+            let extension = extension.trim_prefix(b".");
             name.strip_suffix(extension).is_some_and(|stem| stem.ends_with(b"."))
         };
         if any_matches(&self.names, name) {

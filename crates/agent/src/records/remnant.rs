@@ -133,7 +133,7 @@ impl From<String> for Remnant {
             };
         }
 
-        let title = line.strip_suffix(HAS_FAILED).unwrap_or(&line);
+        let title = line.trim_suffix(HAS_FAILED);
         let has_failed = title != line;
         match title.split_once(' ') {
             Some(("shellcommands", program)) => Remnant::Command {

@@ -118,7 +118,7 @@ fn zero_filled(prefix: &str) -> Option<Ipv4Addr> {
 
 /// Parses up to four octets, each of which may be a range.
 fn parts(text: &str) -> Option<Form> {
-    let text = text.strip_suffix('.').unwrap_or(text);
+    let text = text.trim_suffix('.');
     let mut parts = Vec::new();
     for part in text.split('.') {
         let (low, high) = part.split_once('-').unwrap_or((part, part));

@@ -270,7 +270,7 @@ fn parse_line(text: &[u8]) -> Result<ParsedLine<'_>, String> {
 
     let end = text.find_byteset(b" \t=").unwrap_or(text.len());
     let (first, rest) = text.split_at(end);
-    let first = first.strip_suffix(b",").unwrap_or(first);
+    let first = first.trim_suffix(b",");
     if let Some(value) = rest.trim_start().strip_prefix(b"=") {
         let utf8 = |bytes| std::str::from_utf8(bytes).map_err(|_| "a setting must be UTF-8 text".to_string());
         return Ok(ParsedLine::Setting {
@@ -367,7 +367,7 @@ fn is_name(text: &str) -> bool {
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
     };
-    text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(label)
+    text.len() <= 253 && text.trim_suffix('.').split('.').all(label)
 }
 
 /// Adds and removes hosts in the text of a `cfrun.hosts`; all other lines stay byte for byte. Ignores included files.

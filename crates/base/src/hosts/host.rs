@@ -95,7 +95,7 @@ impl Hash for Host {
         let name = &mut key[..length];
         name.copy_from_slice(&self.name.as_bytes()[..length]);
         name.make_ascii_lowercase();
-        name.strip_suffix(b".").unwrap_or(name).hash(state);
+        name.trim_suffix(b".").hash(state);
         (&self.user, self.port).hash(state);
     }
 }

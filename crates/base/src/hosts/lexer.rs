@@ -99,7 +99,7 @@ fn file_end(text: &str, start: usize, is_file: &dyn Fn(&str) -> bool) -> Option<
     // A file name may itself contain blanks, commas and operators. At most this many possible ends are tried.
     const MAX_PARTS: usize = 32;
     let word = &text[start..];
-    let name = word.strip_prefix(['!', '-']).unwrap_or(word).strip_prefix('^')?;
+    let name = word.trim_prefix(['!', '-']).strip_prefix('^')?;
     let length = name
         .match_indices([' ', '\t', '\n', ',', '!', '&', '^'])
         .map(|(at, _)| at)

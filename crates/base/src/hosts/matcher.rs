@@ -32,7 +32,7 @@ impl Matcher {
     /// `None` if the word is a plain name.
     pub fn parse(word: &str) -> Result<Option<Self>, ListError> {
         if let Some(inside) = word.strip_prefix('/') {
-            let inside = inside.strip_suffix('/').unwrap_or(inside);
+            let inside = inside.trim_suffix('/');
             let regex = RegexBuilder::new(inside).size_limit(REGEX_LIMIT).build();
             return regex.map(|regex| Some(Matcher::Regex(regex))).map_err(|error| {
                 let text = error.to_string();

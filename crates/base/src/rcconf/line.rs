@@ -145,7 +145,7 @@ pub(super) fn parse(raw: &[u8], unknown_lines: UnknownLines) -> Result<RcLine, S
 /// line.
 pub(super) fn begins_as_setting(raw: &[u8]) -> bool {
     let line = raw.trim_ascii_start();
-    let line = line.strip_prefix(b"\"").unwrap_or(line);
+    let line = line.trim_prefix(b"\"");
     let equals = line.iter().position(|&b| b == b'=').unwrap_or(0);
     is_key(&line[..equals]) && line.get(equals + 1).is_some_and(|b| !b.is_ascii_whitespace())
 }

@@ -85,7 +85,7 @@ pub(super) fn take(
         "FS_UMOUNT_RETRY_COUNT" => modules.storage.umount_retries = count()?,
         "VG" => {
             let name = entry.word()?.trim_start_matches("/dev/");
-            let plain = name.strip_prefix("drbd:").unwrap_or(name);
+            let plain = name.trim_prefix("drbd:");
             let valid = |c: char| c.is_ascii_alphanumeric() || "+_.-".contains(c);
             if plain.is_empty() || plain.starts_with('-') || !plain.chars().all(valid) {
                 return Err(entry.wrong(format!("invalid volume group name '{name}'")));

@@ -87,7 +87,7 @@ fn has_option(command: &Event, letter: char) -> bool {
 
 impl PlannedHalts {
     /// How long maintenance may take, from the halt on.
-    pub const GRACE: Duration = Duration::from_secs(15 * 60);
+    pub const GRACE: Duration = Duration::from_mins(15);
 
     /// Replays the history `events`, oldest first. `now` is when the query of the cluster began, in milliseconds since 1970.
     pub fn at(events: &[Event], now: u64) -> PlannedHalts {

@@ -94,7 +94,7 @@ impl FileSystem {
     fn has_option(&self, names: &[&str]) -> bool {
         self.mount_options
             .split([' ', ','])
-            .map(|word| word.strip_prefix("-o").unwrap_or(word))
+            .map(|word| word.trim_prefix("-o"))
             .any(|word| names.contains(&word))
     }
 

@@ -317,7 +317,7 @@ mod tests {
 
     fn read(given: &[(&str, &str)]) -> Result<Parameters, ParameterError> {
         let variable = |name: &str| {
-            let name = name.strip_prefix("OCF_RESKEY_").unwrap_or(name);
+            let name = name.trim_prefix("OCF_RESKEY_");
             given
                 .iter()
                 .find(|(key, _)| *key == name)

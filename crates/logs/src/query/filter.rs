@@ -27,7 +27,7 @@ impl Pattern {
         // The prefilter searches stored lines, in which other columns precede the message. So a leading `^` is dropped, and there is no
         // prefilter if the pattern has another anchor, or flags `(?…)`, which could change the meaning of `$`. Before looking for those,
         // `\[`, `[^` and `(?:` are masked, so that only real anchors and flags are found.
-        let unanchored = pattern.strip_prefix('^').unwrap_or(pattern);
+        let unanchored = pattern.trim_prefix('^');
         let rest = unanchored.replace("\\[", "_").replace("[^", "_").replace("(?:", "_");
         let is_simple = !["^", "\\A", "\\z", "(?"].iter().any(|part| rest.contains(part));
         Ok(Pattern {
@@ -38,7 +38,7 @@ impl Pattern {
 
     /// A message matches as it was logged, or as it is shown: without colours and without a final line feed.
     fn is_match(&self, message: &[u8]) -> bool {
-        let shown = without_colours(message.strip_suffix(b"\n").unwrap_or(message));
+        let shown = without_colours(message.trim_suffix(b"\n"));
         self.message.is_match(message) || (shown.len() < message.len() && self.message.is_match(&shown))
     }
 }

@@ -134,7 +134,7 @@ impl Formatter {
         let indent = (out.len() - start).min(80);
         let message = unescape(record.message);
         let message = without_colours(&message);
-        let mut rest = message.strip_suffix(b"\n").unwrap_or(&message);
+        let mut rest = message.trim_suffix(b"\n");
         while let Some(end) = rest.find_byte(b'\n') {
             escape(&rest[..=end], b"", out);
             out.resize(out.len() + indent, b' ');

@@ -49,7 +49,7 @@ impl Repository {
 impl WorkTree {
     /// `dir` is at or below the top of the repository.
     pub fn read(repository: &Repository, dir: &Path) -> Result<WorkTree, GitError> {
-        let scope = dir.strip_prefix(repository.top()).unwrap_or(dir);
+        let scope = dir.trim_prefix(repository.top());
         let scope = scope.as_os_str().as_encoded_bytes();
         let pathspec = [b":(literal)./", scope].concat();
         let ask = |query: &str| {
@@ -106,7 +106,7 @@ impl WorkTree {
                 .into_iter()
                 .map(|(path, writer)| (below_dir(&path), writer))
                 .collect(),
-            unread: unread.map(|line| repository.failure(line.strip_prefix(b"warning: ").unwrap_or(line))),
+            unread: unread.map(|line| repository.failure(line.trim_prefix(b"warning: "))),
             gaps,
         })
     }

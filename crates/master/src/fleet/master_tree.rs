@@ -114,7 +114,7 @@ impl MasterTree {
     }
 
     fn summarize(&self, root: &Path, entries: Vec<Entry>) -> Listing {
-        let root = root.strip_prefix(&self.root).unwrap_or(root);
+        let root = root.trim_prefix(&self.root);
         let relevant = || source::relevant(&entries, None);
         let latest = relevant().map(|entry| entry.ctime).max().unwrap_or_default();
         // Saving a file changes its directory a moment later. So a file that changed within a second of the latest change is named in

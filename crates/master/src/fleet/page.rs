@@ -175,7 +175,7 @@ fn host(host: &HostView, domain: &str) -> Value {
         .filter(|run| run.outcome != RunOutcome::Unchanged);
     json!({
         "name": host.name,
-        "short": host.name.strip_suffix(domain).unwrap_or(&host.name),
+        "short": host.name.trim_suffix(domain),
         "role": host.role,
         "address": host.address,
         "state": state(host.state),

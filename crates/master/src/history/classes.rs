@@ -36,7 +36,7 @@ pub(crate) fn class_of(path: &BStr) -> Option<&BStr> {
     let top = names.next()?;
     let name = names.next().filter(|name| !name.is_empty())?;
     if top == VALUES.as_bytes() && name != MEMBERS_FILE.as_bytes() {
-        return Some(name.strip_suffix(b".toml").unwrap_or(name).as_bstr());
+        return Some(name.trim_suffix(b".toml").as_bstr());
     }
     (top == GOLDEN.as_bytes()).then_some(name.as_bstr())
 }

@@ -102,7 +102,7 @@ impl TreeState {
 /// The part of the path of `file` that a copy of `source` appends to its destination: `/a/b` for the file `extra/a/b` and the source
 /// `extra`. Returns `None` if the pattern `source` does not cover the file.
 fn below_source<'p>(file: &'p [u8], source: &[u8], is_class_dirs: bool) -> Option<&'p [u8]> {
-    let plain = file.strip_suffix(SECRET_SUFFIX.as_bytes()).unwrap_or(file);
+    let plain = file.trim_suffix(SECRET_SUFFIX.as_bytes());
     let is_source = |end: &usize| {
         let head = &plain[..*end];
         matches(source, head) || source.strip_prefix(b"*/").is_some_and(|rest| matches(rest, head))

@@ -59,7 +59,7 @@ fn normalized(path: &Path, pushes: &[Push]) -> BString {
     let bytes = PathBuf::from_iter(path.components())
         .into_os_string()
         .into_encoded_bytes();
-    bytes.strip_suffix(b"/").unwrap_or(&bytes).into()
+    bytes.trim_suffix(b"/").into()
 }
 
 /// The changes of one move, each as its letter ([`TreeChange::letter`]) and its escaped path.

@@ -115,7 +115,7 @@ fn may_interrupt(rule: &Rule, service: &str) -> bool {
     // What follows a variable in the name may be anything.
     let is_named = match rule.promiser.split_once_str("$") {
         Some((start, _)) => service.as_bytes().starts_with(start),
-        None => rule.promiser.strip_suffix(b".service").unwrap_or(&rule.promiser) == service.as_bytes(),
+        None => rule.promiser.trim_suffix(b".service") == service.as_bytes(),
     };
     // Whether the rule sets an attribute to something other than its default.
     let differs = |name, default: &str| {

@@ -6,7 +6,7 @@ use super::expression::canonify;
 
 /// The class of an absolute path, and then those of the directories above it: `etc_motd_changed`, `etc_changed`.
 pub fn changed_classes(path: &[u8]) -> impl Iterator<Item = BString> {
-    let path = path.strip_prefix(b"/").unwrap_or(path);
+    let path = path.trim_prefix(b"/");
     // Each class comes from a prefix of the path. The prefixes end at the end of the path, and at each `/` from right to left.
     [path.len()]
         .into_iter()

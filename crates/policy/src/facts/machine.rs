@@ -274,7 +274,7 @@ impl World for Machine {
     }
 
     fn run_module(&mut self, name: &BStr, args: &BStr, classes: &BStr) -> Option<io::Result<CommandOutput>> {
-        let name = name.strip_prefix(b"module:").unwrap_or(name).as_bstr();
+        let name = name.trim_prefix(b"module:").as_bstr();
         // Resolved once, so that the checked program is the one that runs.
         let program = self.modules.join(format!("module:{name}"));
         let program = fs::canonicalize(&program).ok()?;

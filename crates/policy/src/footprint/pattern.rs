@@ -21,7 +21,7 @@ pub fn starred(text: &[u8]) -> BString {
 pub fn path_pattern(text: &[u8]) -> BString {
     let mut pattern = starred(text);
     pattern.dedup_by(|next, previous| *next == b'/' && *previous == b'/');
-    let path = pattern.strip_suffix(b"/.").unwrap_or(&pattern);
+    let path = pattern.trim_suffix(b"/.");
     path.trim_end_with(|c| c == '/').into()
 }
 

@@ -36,7 +36,7 @@ fn levels(path: &[u8]) -> usize {
 
 /// `path` relative to `object`, or `None` if it is not below it.
 fn below<'a>(object: &[u8], path: &'a BStr) -> Option<&'a [u8]> {
-    let dir = object.strip_suffix(b"/").unwrap_or(object);
+    let dir = object.trim_suffix(b"/");
     path.strip_prefix(dir)?
         .strip_prefix(b"/")
         .filter(|rest| !rest.is_empty())
@@ -44,7 +44,7 @@ fn below<'a>(object: &[u8], path: &'a BStr) -> Option<&'a [u8]> {
 
 /// `None` unless the object of a rule is the path, or a directory above it.
 pub(crate) fn reach(object: &BString, path: &BStr) -> Option<Reach> {
-    let object = object.strip_suffix(b"/.").unwrap_or(object);
+    let object = object.trim_suffix(b"/.");
     let object = match object.trim_end_with(|c| c == '/') {
         b"" => b"/",
         trimmed => trimmed,

@@ -9,7 +9,7 @@ pub fn signal(text: &BStr) -> Option<Signal> {
     if let Ok(number) = text.parse::<i32>() {
         return Signal::try_from(number).ok();
     }
-    let name = text.strip_prefix("SIG").unwrap_or(&text);
+    let name = text.trim_prefix("SIG");
     format!("SIG{name}").parse().ok()
 }
 

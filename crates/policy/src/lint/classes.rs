@@ -96,7 +96,7 @@ fn hosts(lint: &Lint<'_>) -> BTreeSet<BString> {
     for assignment in lint.program.assignments().filter(|assignment| assignment.groups) {
         for value in &assignment.values {
             let Value::Word(word, _) = value else { continue };
-            let word = word.strip_prefix(b"-").unwrap_or(word);
+            let word = word.trim_prefix(b"-");
             let names: Vec<&BStr> = word.split(|byte| *byte == b'.').map(BStr::new).collect();
             let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
             let free = |name: &&BStr| !name.is_empty() && name.bytes().all(plain) && !is_known(lint, name);

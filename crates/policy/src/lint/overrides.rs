@@ -310,6 +310,6 @@ fn reach(rule: &Rule, is_survey: bool) -> BString {
 
 /// A mode that sets all bits: `644` or `=644`. Relative modes do not contradict reliably.
 fn whole_mode(text: &BString) -> Option<u32> {
-    let digits = text.strip_prefix(b"=").unwrap_or(text).to_str().ok()?;
+    let digits = text.trim_prefix(b"=").to_str().ok()?;
     u32::from_str_radix(digits, 8).ok()
 }

@@ -141,7 +141,7 @@ impl Outline {
         let has_keys = ["sshkey", "sshkeyfile", "purgekeys"]
             .iter()
             .any(|name| rule.attrs.get(name).is_some());
-        let file = path.strip_suffix(b"/authorized_keys").unwrap_or(path);
+        let file = path.trim_suffix(b"/authorized_keys");
         let Some(home) = file.strip_suffix(b"/.ssh") else {
             return false;
         };

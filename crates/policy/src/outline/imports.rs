@@ -82,7 +82,7 @@ pub fn relative_import(name: &BStr) -> &BStr {
         Some((_, relative)) if is_rooted => relative,
         _ => name.as_bytes(),
     };
-    name.strip_prefix(b"./").unwrap_or(name).as_bstr()
+    name.trim_prefix(b"./").as_bstr()
 }
 
 /// Whether some values of its variables turn the name of an import into that of a file in `inputs`.

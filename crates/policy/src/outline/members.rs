@@ -121,7 +121,7 @@ impl Outline {
                     _ => b"",
                 };
                 let removes = word.starts_with(b"-");
-                let name = word.strip_prefix(b"-").unwrap_or(word);
+                let name = word.trim_prefix(b"-");
                 let is_name = self.index.is_host_name(name);
                 if is_name {
                     self.index

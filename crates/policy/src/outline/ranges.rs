@@ -37,7 +37,7 @@ impl Ranges {
             return;
         }
         for name in written_members(word).filter_map(expanded).flatten() {
-            self.names.insert(first_class(name.strip_prefix(b"-").unwrap_or(&name)));
+            self.names.insert(first_class(name.trim_prefix(b"-")));
         }
     }
 }

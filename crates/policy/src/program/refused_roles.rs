@@ -96,6 +96,6 @@ fn watched_paths(rule: &Rule, context: &Context) -> Vec<BString> {
 }
 
 fn is_below(path: &[u8], dir: &[u8]) -> bool {
-    let dir = dir.strip_suffix(b"/").unwrap_or(dir);
+    let dir = dir.trim_suffix(b"/");
     matches!(path.strip_prefix(dir), Some([b'/', _, ..]))
 }

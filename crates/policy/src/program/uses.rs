@@ -227,7 +227,7 @@ pub(crate) fn member(value: &Value) -> Option<ClassExpr> {
         Value::Word(word, _) => word.as_slice(),
         Value::Text(..) | Value::Call(_) => return None,
     };
-    let word = word.strip_prefix(b"-").unwrap_or(word);
+    let word = word.trim_prefix(b"-");
     // A netgroup begins with `+` or `@`, and a command with `/`.
     let may_be_class = !word.is_empty() && !word.contains(&b'$') && !b"+@/".contains(&word[0]);
     if may_be_class {

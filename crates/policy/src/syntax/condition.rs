@@ -70,7 +70,7 @@ pub(crate) fn without_brackets(value: &[u8]) -> BString {
 
 /// Whether the text of `when=` is the name of a value, with or without `!`. An index may have any text.
 pub(crate) fn is_valid(value: &[u8]) -> bool {
-    let name = value.strip_prefix(b"!").unwrap_or(value);
+    let name = value.trim_prefix(b"!");
     let mut depth = 0;
     for character in name.chars() {
         match character {

@@ -250,7 +250,7 @@ impl Layer {
     pub fn secret(file: &str, name: &[&str], bytes: Option<&[u8]>) -> Result<Layer, PolicyError> {
         let pos = start_of(file);
         let text = bytes.map(|bytes| decode(&pos, bytes)).transpose()?;
-        let text = text.map(|text| text.strip_suffix('\n').unwrap_or(&text).to_string());
+        let text = text.map(|text| text.trim_suffix('\n').to_string());
         if text.as_ref().is_some_and(String::is_empty) {
             return Err(PolicyError::new(&pos, "the secret is empty"));
         }

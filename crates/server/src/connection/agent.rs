@@ -88,7 +88,7 @@ impl Connection<'_> {
             match events.recv_timeout(timeout) {
                 Ok(AgentEvent::Line(line)) => {
                     if let Some(piece) = line.strip_prefix(mark.as_bytes()) {
-                        let piece = piece.strip_prefix(b" ").unwrap_or(piece);
+                        let piece = piece.trim_prefix(b" ");
                         if report.len() + piece.len() <= MAX_REPORT {
                             report.extend_from_slice(piece);
                         }

@@ -52,8 +52,8 @@ impl Host<'_> {
                     Some(plain) if tree.has_secrets => plain,
                     _ => name.as_bytes(),
                 };
-                let name = name.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(name);
-                let name = BStr::new(name.strip_suffix(DOWNLOAD_SUFFIX.as_bytes()).unwrap_or(name));
+                let name = name.trim_suffix(TEMPLATE_SUFFIX);
+                let name = BStr::new(name.trim_suffix(DOWNLOAD_SUFFIX.as_bytes()));
                 let candidates = by_path
                     .entry(source.destination.as_path().join(name.as_path()))
                     .or_default();

@@ -36,7 +36,7 @@ impl Upstream {
 
     /// Parses `[http://][USER:PASSWORD@]HOST[:PORT][/]`.
     fn parse(url: &str) -> Option<Upstream> {
-        let rest = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
+        let rest = url.trim_prefix("http://").trim_end_matches('/');
         if rest.contains("://") {
             return None;
         }

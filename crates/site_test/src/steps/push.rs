@@ -87,8 +87,8 @@ pub(super) struct CallResult {
 
 /// The path in the site of a file that a host names by its short name, or by its path there.
 fn site_path(file: &str) -> String {
-    let file = file.strip_prefix("/var/opt/dsau/cfengine/").unwrap_or(file);
-    let file = file.strip_prefix("inputs/../").unwrap_or(file);
+    let file = file.trim_prefix("/var/opt/dsau/cfengine/");
+    let file = file.trim_prefix("inputs/../");
     if [ROLES, "inputs", "values"]
         .iter()
         .any(|top| file.starts_with(&format!("{top}/")))

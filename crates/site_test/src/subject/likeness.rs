@@ -42,7 +42,7 @@ fn words_in(text: &[u8], words: &mut BTreeSet<String>) {
     for line in text.lines().filter(|line| !line.trim_start().starts_with(b"#")) {
         for word in line.fields_with(is_separator) {
             // The check puts this placeholder where a template has the address of a member.
-            let word = word.strip_prefix(b"address-of-").unwrap_or(word);
+            let word = word.trim_prefix(b"address-of-");
             words.insert(
                 word.trim_end_with(|character| character == '.')
                     .to_str_lossy()

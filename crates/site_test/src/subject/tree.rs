@@ -156,7 +156,7 @@ impl SiteTree {
         let mut entries = [MASTER_FILES, "values"]
             .into_iter()
             .flat_map(|dir| self.files.children(dir));
-        entries.any(|(name, _)| HostName::new(name.strip_suffix(".toml").unwrap_or(&name)).can_mean(host))
+        entries.any(|(name, _)| HostName::new(name.trim_suffix(".toml")).can_mean(host))
     }
 
     /// Fails if there is no host. Also fails for a name in the tests or their settings that means neither a group nor a host, because it

@@ -141,8 +141,8 @@ pub(crate) fn value(text: &[u8], name: &str) -> Option<String> {
         let rest = line.trim_start().strip_prefix(name.as_bytes())?;
         let rest = rest.trim_start().strip_prefix(b"=")?.trim_start().strip_prefix(b"(")?;
         let inner = rest[..rest.find_byte(b')')?].trim();
-        let inner = inner.strip_prefix(b"\"").unwrap_or(inner);
-        let inner = inner.strip_suffix(b"\"").unwrap_or(inner);
+        let inner = inner.trim_prefix(b"\"");
+        let inner = inner.trim_suffix(b"\"");
         let found = inner.to_str().ok()?.to_string();
         // `<%` begins a token of a template that has not been filled in.
         (!found.is_empty() && !found.contains("<%")).then_some(found)

@@ -244,7 +244,7 @@ fn path(what: &str, value: &str) -> Result<String, String> {
 /// Checks mount options, and returns them as `-o A,B`, or empty if there are none. The option `largefiles` from the manual of HP is
 /// dropped, because on Linux files may always be large.
 fn mount_options(value: &str) -> Result<String, String> {
-    let list = value.strip_prefix("-o").unwrap_or(value);
+    let list = value.trim_prefix("-o");
     let options: Vec<&str> = list
         .split(',')
         .map(str::trim)

@@ -222,9 +222,7 @@ impl Sink for Terminal {
         let text = bstr::join("\n", &change.diff);
         let mut rest = &*text.to_str_lossy();
         while !rest.is_empty() {
-            // The longest piece that ends between two characters.
-            let end = (0..=DIFF_PIECE.min(rest.len())).rfind(|at| rest.is_char_boundary(*at));
-            let (piece, later) = rest.split_at(end.unwrap_or(rest.len()));
+            let (piece, later) = rest.split_at(rest.floor_char_boundary(DIFF_PIECE));
             let text = piece.into();
             print(AgentEvent::Diff { private, text });
             rest = later;

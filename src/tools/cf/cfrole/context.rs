@@ -212,7 +212,7 @@ pub(super) fn role_names(words: &[String]) -> BTreeSet<String> {
 }
 
 pub(super) fn role_name(word: &str) -> &str {
-    word.strip_prefix("roles/").unwrap_or(word).trim_end_matches('/')
+    word.trim_prefix("roles/").trim_end_matches('/')
 }
 
 /// `library`, or the address with the ref after a `#`.

@@ -103,7 +103,7 @@ fn update(context: &Context, options: &Options, writer: Option<&Writer>, role: &
 fn path_in_role(role: &SiteRole, file: &OsString) -> BString {
     let file = file.as_encoded_bytes();
     let top = format!("roles/{}/", role.name);
-    file.strip_prefix(top.as_bytes()).unwrap_or(file).into()
+    file.trim_prefix(top.as_bytes()).into()
 }
 
 fn report(role: &SiteRole, new_version: Option<String>, update: &Update) -> Vec<String> {

@@ -104,7 +104,7 @@ fn show(subject: Option<&OsStr>, json: bool, show_private: bool, paths: &Paths) 
         }
         (Some(path), None) => {
             let path = Path::new(path);
-            let in_site = path.strip_prefix(paths.master()).unwrap_or(path);
+            let in_site = path.trim_prefix(paths.master());
             let changes = log.pushes_of(in_site).map_err(cannot("cannot read the push history"))?;
             if changes.is_empty() {
                 return Err(unchanged(path, in_site.is_absolute()));

@@ -201,7 +201,7 @@ fn pack(options: &Options, transfer: &Transfer<'_>, host: Option<&str>, has_unre
 
 /// The local path of a source of `--per-host` for one host, and the name that it gets on that host.
 fn per_host_source(source: &[u8], host: &str) -> (PathBuf, BString) {
-    let trimmed = source.strip_suffix(b"/").unwrap_or(source);
+    let trimmed = source.trim_suffix(b"/");
     let file_name = trimmed.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
     // The reverse of `--rcopy`, which writes NAME.HOST.
     let name = file_name

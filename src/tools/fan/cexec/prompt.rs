@@ -286,7 +286,7 @@ impl Prompt<'_> {
 }
 
 fn parse(line: &[u8]) -> Result<PromptCommand<'_>, Fail> {
-    let line = line.strip_suffix(b"\n").unwrap_or(line).trim_ascii_start();
+    let line = line.trim_suffix(b"\n").trim_ascii_start();
     let Some((&sign, rest)) = line.split_first() else {
         return Ok(PromptCommand::Nothing);
     };

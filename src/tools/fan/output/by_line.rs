@@ -53,7 +53,7 @@ impl OutputSink {
             for (_, names, line) in answers {
                 let label = self.options.headers.label(&names, Stream::Out);
                 io::Write::write_all(&mut self.out, label.as_bytes())?;
-                self.out.line(line.strip_suffix(b"\n").unwrap_or(line))?;
+                self.out.line(line.trim_suffix(b"\n"))?;
             }
         }
     }

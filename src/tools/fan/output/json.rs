@@ -49,7 +49,7 @@ pub fn json_line(
 ) -> io::Result<()> {
     // The object is written without its closing brace, so that the texts can be streamed into it.
     let object = object.to_string();
-    to.write_all(object.strip_suffix('}').unwrap_or(&object).as_bytes())?;
+    to.write_all(object.trim_suffix('}').as_bytes())?;
     for &(name, job, stream) in texts {
         write!(to, ",\"{name}\":\"")?;
         let mut text = StringWriter {

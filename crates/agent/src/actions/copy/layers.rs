@@ -38,7 +38,7 @@ impl Layers {
         });
         for rel in unread {
             self.has_errors = true;
-            let rel = rel.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rel);
+            let rel = rel.trim_suffix(TEMPLATE_SUFFIX);
             self.taken.block(&self.links.resolve(rel.as_bstr()));
         }
         Ok(())

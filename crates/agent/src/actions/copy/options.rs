@@ -346,7 +346,7 @@ impl CopyOptions {
 
     /// Whether this pass of the rule copies the path `rel` below the destination. The early pass copies only prerequisites.
     pub fn has_turn(&self, destination: &Path, rel: &[u8]) -> bool {
-        let rel = rel.strip_suffix(TEMPLATE_SUFFIX).unwrap_or(rel);
+        let rel = rel.trim_suffix(TEMPLATE_SUFFIX);
         let path = || destination.join(rel.as_bstr().as_path());
         let is_refused = |refused: &RefusedPaths| refused.files.contains(&path()) || refused.trees.contains(&path());
         (!self.only_prerequisites || prerequisites::overlaps(&path())) && !self.refused.get().is_some_and(is_refused)

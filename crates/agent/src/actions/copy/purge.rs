@@ -218,7 +218,7 @@ fn remove(run: &mut Run<'_>, copy: &CopyContext<'_>, at: At<'_>) -> io::Result<(
 fn is_protected(copy: &CopyContext<'_>, source: &SourcePaths<'_>, dir: &Dir, name: &BStr, below: &BStr) -> bool {
     // A backup that did not fit into a full repository lies beside its file, with a dot before its name.
     let parent = below[..below.len() - name.len()].as_bytes();
-    let unhidden = [parent, name.strip_prefix(b".").unwrap_or(name)].concat();
+    let unhidden = [parent, name.trim_prefix(b".")].concat();
     let is_backup = |path: &[u8]| {
         let original = path.strip_suffix(BACKUP_SUFFIX);
         original.is_some_and(|original| source.known.iter().any(|known| is_backup_of(original, known)))

@@ -45,7 +45,7 @@ impl Marks {
         };
         let (indent, rest) = line.split_at(indent_len);
         let bare = rest.strip_prefix(self.start.as_slice())?;
-        let bare = bare.strip_suffix(self.end.as_slice()).unwrap_or(bare);
+        let bare = bare.trim_suffix(self.end.as_slice());
         Some([indent, bare].concat().into())
     }
 

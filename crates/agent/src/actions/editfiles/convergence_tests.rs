@@ -241,7 +241,7 @@ proptest! {
         prop_assert!(!twice.changed && twice.content == once.content, "{:?} {:?}", once, twice);
         let mark = b"\xef\xbb\xbf";
         prop_assert_eq!(file.starts_with(mark), once.content.starts_with(mark));
-        let unmarked = |file: &[u8]| file.strip_prefix(mark).unwrap_or(file).to_vec();
+        let unmarked = |file: &[u8]| file.trim_prefix(mark).to_vec();
         let (file, new) = (unmarked(&file), unmarked(&once.content));
         let old: Vec<&[u8]> = file.split_inclusive(|byte| *byte == b'\n').collect();
         let mut left = old.iter();

@@ -133,13 +133,13 @@ pub fn lines_of_file(content: &[u8]) -> Vec<BString> {
 
 /// A line, or an argument that stands for one, without the `\r` of a CRLF. Policies write `$(cr)` there for files of DOS.
 pub fn without_cr(line: &[u8]) -> &[u8] {
-    line.strip_suffix(b"\r").unwrap_or(line)
+    line.trim_suffix(b"\r")
 }
 
 /// Splits text at line feeds. The last line may lack its line feed.
 fn lines_of(content: &[u8]) -> Vec<BString> {
     content
         .lines_with_terminator()
-        .map(|line| BString::from(line.strip_suffix(b"\n").unwrap_or(line)))
+        .map(|line| BString::from(line.trim_suffix(b"\n")))
         .collect()
 }

@@ -374,7 +374,7 @@ impl EditWorld for Machine<'_, '_, '_> {
 
 /// Whether the lines differ; a missing line feed at the end does not count.
 fn lines_differ(a: &[u8], b: &[u8]) -> bool {
-    a.strip_suffix(b"\n").unwrap_or(a) != b.strip_suffix(b"\n").unwrap_or(b)
+    a.trim_suffix(b"\n") != b.trim_suffix(b"\n")
 }
 
 /// Runs a script; gives its status. File and class are arguments of their own; with a shell they are `$1` and `$2`.

@@ -80,7 +80,7 @@ pub(super) fn of_dnf(output: &Output) -> Option<Vec<Step>> {
         if !line.starts_with(b" ") {
             // A line that is not indented ends a section. If it is a heading such as `Installing dependencies:`, it begins the next.
             let word = if line.ends_with(b":") { fields.first() } else { None };
-            heading = match word.map(|word| word.strip_suffix(b":").unwrap_or(word)) {
+            heading = match word.map(|word| word.trim_suffix(b":")) {
                 Some(b"Installing") => Some(ChangeKind::Installed),
                 Some(b"Upgrading" | b"Updating" | b"Downgrading") => Some(ChangeKind::Upgraded),
                 Some(b"Removing") => Some(ChangeKind::Removed),

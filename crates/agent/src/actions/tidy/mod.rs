@@ -193,7 +193,7 @@ fn plan(query: &Query<'_>, job: &Job) -> Result<Plan, String> {
 
 /// Parses a size. The unit is kilobytes, unless the value has `b` or `m`. A `>` before it changes nothing.
 fn size(word: &[u8]) -> Option<u64> {
-    let word = word.strip_prefix(b">").unwrap_or(word);
+    let word = word.trim_prefix(b">");
     crate::rules::promise::size(word, 1024)
 }
 

@@ -136,7 +136,7 @@ impl KeyLists {
                 .flat_map(|(_, words)| words)
                 .chain(sshd::default_files());
             for word in words {
-                let pattern = path_pattern(word.strip_prefix(b"%h/").unwrap_or(&word).as_bstr().as_path());
+                let pattern = path_pattern(word.trim_prefix(b"%h/").as_bstr().as_path());
                 // An absolute pattern replaces the home directory.
                 let files: BTreeSet<_> = HOMES
                     .iter()

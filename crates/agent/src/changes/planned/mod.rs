@@ -463,9 +463,7 @@ impl Planned {
         let below = overlay.put(from.clone(), None);
         overlay.put(to.clone(), node);
         for (path, node) in below {
-            overlay
-                .nodes
-                .insert(to.join(path.strip_prefix(&from).unwrap_or(&path)), node);
+            overlay.nodes.insert(to.join(path.trim_prefix(&from)), node);
         }
         Ok(())
     }

@@ -147,7 +147,7 @@ impl NetChange {
     /// For a backup, the path of its original.
     pub fn main_path(&self) -> PathBuf {
         let path = &self.change.path;
-        path_of(&path.strip_suffix(BACKUP_SUFFIX).unwrap_or(path).into())
+        path_of(&path.trim_suffix(BACKUP_SUFFIX).into())
     }
 
     /// Whether the object is a backup, or had no name before.

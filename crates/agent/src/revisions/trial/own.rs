@@ -15,7 +15,7 @@ use dsau_transfer::fsx::Revision;
 
 /// How long a trial lasts if its run has left it open. That covers a scheduled shutdown, the boot, and the pause of the master after a
 /// refused login.
-const TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const TIMEOUT: Duration = Duration::from_mins(30);
 
 /// What a run that applies its revision makes of the one that is offered. `is_pushed` means that the master has started the run.
 pub fn choose(state: &Path, offered: &Revision, is_pushed: bool) -> Choice {

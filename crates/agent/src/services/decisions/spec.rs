@@ -83,7 +83,7 @@ pub fn key_of_name(name: &str) -> Option<&str> {
     let is_valid = name.len() <= 200
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.@\\".contains(c));
-    let stem = name.strip_suffix(".service").unwrap_or(name);
+    let stem = name.trim_suffix(".service");
     let aliases = ALIASES.iter().find(|names| names.contains(&stem));
     is_valid.then(|| aliases.map_or(stem, |names| names[0]))
 }
@@ -124,7 +124,7 @@ impl Spec {
 
     /// The names to try, without `.service`; that of the rule first.
     pub fn names(&self) -> Vec<&str> {
-        let stem = self.name.strip_suffix(".service").unwrap_or(&self.name);
+        let stem = self.name.trim_suffix(".service");
         let aliases = ALIASES.iter().filter(|names| names.contains(&stem)).flatten().copied();
         std::iter::once(stem)
             .chain(aliases.filter(|name| *name != stem))

@@ -22,7 +22,7 @@ impl Spec {
         };
         let (_, kind) = name.rsplit_once('.')?;
         let is_unit = key_of_name(&name).is_some() && (kind == "service" || UNIT_TYPES.contains(&kind));
-        is_unit.then(|| Spec::named(name.strip_suffix(".service").unwrap_or(&name)))
+        is_unit.then(|| Spec::named(name.trim_suffix(".service")))
     }
 
     /// Whether the change removes watched files.

@@ -48,7 +48,7 @@ impl Wrapper {
 
         let manager = |name: &str| {
             let spec = Spec {
-                name: name.strip_suffix(".service").unwrap_or(name).into(),
+                name: name.trim_suffix(".service").into(),
                 ..spec.clone()
             };
             Systemd::new(&spec, paths)

@@ -37,7 +37,7 @@ pub struct Label(BString);
 
 impl Label {
     fn from_bytes(bytes: &[u8]) -> Label {
-        Label(bytes.strip_suffix(b"\0").unwrap_or(bytes).into())
+        Label(bytes.trim_suffix(b"\0").into())
     }
 
     /// `None` where SELinux is off or the label cannot be read.

@@ -121,7 +121,7 @@ impl StagingDir {
     pub fn finish(self, place: &Dir, name: &BStr, troubles: &mut Vec<String>) -> io::Result<()> {
         // Drop the files that could not be verified: those with another digest, and those still in `sums`, for which the host sent none.
         for path in self.mismatched.iter().chain(self.sums.keys()) {
-            let shown = path.strip_prefix(b"f").unwrap_or(path).as_bstr();
+            let shown = path.trim_prefix(b"f").as_bstr();
             troubles.push(format!("{name}{shown}: file changed while being copied; skipped"));
             let (dir, file_name) = self.dir.parent_of(path.as_bstr())?;
             dir.unlink(file_name)?;

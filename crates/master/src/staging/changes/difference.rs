@@ -81,7 +81,7 @@ impl ClassChanges {
         // and so do the `_changed` classes of such paths.
         self.watchers.extend(watched.below(place));
         if served_path(path).is_some() {
-            let prefix = canonify([place.strip_prefix(b"/").unwrap_or(place), b"/"].concat());
+            let prefix = canonify([place.trim_prefix(b"/"), b"/"].concat());
             let of_members = outline
                 .asked_classes()
                 .filter(|class| class.starts_with(&prefix) && class.ends_with(b"_changed"));

@@ -256,7 +256,7 @@ fn private_names() -> HashSet<BString> {
         .flatten()
         .filter(|entry| entry.kind == Kind::File && entry.mode & 0o004 == 0)
         .filter_map(|entry| entry.path.rsplit_str("/").next())
-        .map(|name| name.strip_suffix(b".cftemplate").unwrap_or(name).into())
+        .map(|name| name.trim_suffix(b".cftemplate").into())
         .collect()
 }
 

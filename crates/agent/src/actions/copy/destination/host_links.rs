@@ -67,7 +67,7 @@ impl HostLinks {
         let (top, _) = self.files.follow(&self.destination)?;
         let target = match self.files.follow(&path) {
             Ok((real, _)) if is_protected && !is_made_by_copy && self.files.open(&path).is_ok() => {
-                Some(real.strip_prefix(&top).unwrap_or(&real).as_os_str().as_bytes().into())
+                Some(real.trim_prefix(&top).as_os_str().as_bytes().into())
             }
             _ => None,
         };

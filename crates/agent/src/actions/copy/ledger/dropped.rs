@@ -193,11 +193,7 @@ impl Listed<'_> {
     }
 
     fn relative<'p>(&self, path: &'p Path) -> &'p BStr {
-        path.strip_prefix(self.top())
-            .unwrap_or(path)
-            .as_os_str()
-            .as_bytes()
-            .as_bstr()
+        path.trim_prefix(self.top()).as_os_str().as_bytes().as_bstr()
     }
 
     /// Whether this pass of the rule covers a path of the ledger, but no class directory has provided it.

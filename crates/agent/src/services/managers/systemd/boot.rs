@@ -36,7 +36,7 @@ pub fn enabled_instances(template: &Spec, paths: &Paths) -> Vec<Spec> {
     boot_links(paths)
         .filter_map(|link| link.file_name().into_string().ok())
         .filter(|name| name.split('@').next() == prefix)
-        .map(|name| Spec::named(name.strip_suffix(".service").unwrap_or(&name)))
+        .map(|name| Spec::named(name.trim_suffix(".service")))
         .filter(|spec| spec.instance().is_some() && !spec.is_template())
         .collect()
 }

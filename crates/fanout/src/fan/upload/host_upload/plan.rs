@@ -146,7 +146,7 @@ impl HostUpload {
 
     /// Shows what would be done (`--dry-run`).
     fn preview(&self, extra: &[BString], reply: &mut Reply) {
-        let line = |what: &str, name: &[u8]| [what.as_bytes(), name.strip_prefix(b"./").unwrap_or(name)].concat();
+        let line = |what: &str, name: &[u8]| [what.as_bytes(), name.trim_prefix(b"./")].concat();
         for number in 0..self.remote.len() {
             let name = self.upload.remote_path(number, self.renamed);
             match self.remote[number] {
