@@ -69,15 +69,23 @@ pub struct Identity {
     server: Arc<ServerConfig>,
 }
 
+/// Every version of dsau sends a key share only for X25519. A server that prefers another group would cost a round trip.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange; SECURITY.md says so")]
 fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    CryptoProvider {
+        kx_groups: vec![rustls::crypto::ring::kx_group::X25519],
+        ..rustls::crypto::ring::default_provider()
+    }
 }
 
 impl Identity {
     /// Prepares a key for handshakes.
     pub fn new(key: &PrivateKey) -> Result<Self, TlsError> {
-        let provider = Arc::new(provider());
+        Identity::with_provider(key, provider())
+    }
+
+    fn with_provider(key: &PrivateKey, provider: CryptoProvider) -> Result<Self, TlsError> {
+        let provider = Arc::new(provider);
         let der = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.pkcs8()));
         let signing = provider.key_provider.load_private_key(der).map_err(protocol)?;
         // In place of a certificate (RFC 7250, 3).

@@ -32,7 +32,7 @@ pub struct ClientProof {
 /// The state of the handshake that runs on this thread. It is thread-local, because rustls calls hash functions, random number generators
 /// and signers without saying for which connection.
 struct Handshake {
-    nonce: Option<[u8; 32]>,
+    nonce: [u8; 32],
     sign: Option<SignFn>,
     proof: ClientProof,
 }
@@ -69,7 +69,7 @@ impl KeylessServer {
         sign: SignFn,
     ) -> Result<(ServerStream, ClientProof), TlsError> {
         HANDSHAKE.set(Some(Handshake {
-            nonce: Some(nonce),
+            nonce,
             sign: Some(sign),
             proof: ClientProof::default(),
         }));
@@ -89,15 +89,15 @@ fn record_client_signature(signature: &[u8]) {
     });
 }
 
-/// The first request for 32 random bytes in a handshake is for the ServerHello, and gets the nonce from the holder of the key. All other
-/// requests get random bytes.
+/// A request for 32 random bytes in a handshake is for the ServerHello, and gets the nonce from the holder of the key. rustls asks again
+/// after a HelloRetryRequest. It would also ask for tickets, which are off; the secret of the key exchange does not come from here.
 #[derive(Debug)]
 struct FixedNonceRng;
 
 impl SecureRandom for FixedNonceRng {
     fn fill(&self, space: &mut [u8]) -> Result<(), GetRandomFailed> {
         let nonce = if space.len() == 32 {
-            HANDSHAKE.with_borrow_mut(|handshake| handshake.as_mut()?.nonce.take())
+            HANDSHAKE.with_borrow(|handshake| Some(handshake.as_ref()?.nonce))
         } else {
             None
         };

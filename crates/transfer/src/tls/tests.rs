@@ -102,6 +102,13 @@ fn refusal_alerts_are_understood() {
 
 /// A handshake whose key is elsewhere. `shown` may alter the proof before it is verified.
 fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<PublicKey, &'static str>) {
+    handshake_of_client(provider(), shown)
+}
+
+fn handshake_of_client(
+    client_provider: CryptoProvider,
+    shown: impl FnOnce(&mut ClientProof),
+) -> (PublicKey, Result<PublicKey, &'static str>) {
     let server_key = PrivateKey::generate().unwrap();
     let client_key = PrivateKey::generate().unwrap();
     let (client, server) = pair();
@@ -109,7 +116,7 @@ fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<
     let at_client = {
         let client_key = client_key.clone();
         thread::spawn(move || {
-            Identity::new(&client_key)
+            Identity::with_provider(&client_key, client_provider)
                 .unwrap()
                 .connect(client, known, wait())
                 .map(|_| ())
@@ -137,6 +144,28 @@ fn handshake_with_remote_key(shown: fn(&mut ClientProof)) -> (PublicKey, Result<
 fn remote_key_handshake_proves_client_key() {
     let (client, verified) = handshake_with_remote_key(|_| ());
     assert_eq!(verified, Ok(client));
+}
+
+#[test]
+fn client_with_other_groups_proves_its_key() {
+    use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    // The first list is that of the versions up to 0.7.0.
+    for (kx_groups, needs_retry) in [
+        (vec![X25519, SECP256R1, SECP384R1], false),
+        (vec![SECP384R1, X25519], true),
+    ] {
+        let (client, verified) = handshake_of_client(
+            CryptoProvider {
+                kx_groups,
+                ..provider()
+            },
+            |proof| {
+                let message_hash = 254;
+                assert_eq!(proof.transcript[0] == message_hash, needs_retry);
+            },
+        );
+        assert_eq!(verified, Ok(client));
+    }
 }
 
 #[test]
