@@ -56,7 +56,10 @@ fn record(test: &str, reason: impl Display) {
 pub fn skip_log() -> Option<PathBuf> {
     let of_nextest = || {
         let run = env::var("NEXTEST_RUN_ID").ok()?;
-        Some(env::current_exe().ok()?.with_file_name(format!("skipped-{run}")))
+        // Each test program has a directory of its own below this one.
+        let program = env::current_exe().ok()?;
+        let build = program.ancestors().find(|dir| dir.ends_with("build"))?;
+        Some(build.with_file_name(format!("skipped-{run}")))
     };
     env::var_os("DSAU_SKIP_LOG").map(PathBuf::from).or_else(of_nextest)
 }

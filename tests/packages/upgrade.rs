@@ -29,18 +29,10 @@ fn released(kind: &str) -> Option<PathBuf> {
         testkit::skip(format_args!("there is no commit {RELEASED}"));
         return None;
     }
-    // A link leads to it.
-    let programs = std::fs::canonicalize(env!("CARGO_BIN_EXE_dsau")).unwrap();
     let script = "
         set -eu
         [ -d source ] || mkdir source
         git -C \"$0\" archive \"$1\" | tar -x -C source
-        # The two versions have most dependencies in common. Cargo rewrites its records in place, so those cannot be links.
-        if [ ! -d source/target/debug ]; then
-            mkdir -p source/target/debug
-            cp -al \"$3\"/deps source/target/debug
-            cp -a \"$3\"/build \"$3\"/.fingerprint source/target/debug
-        fi
         cd source
         cargo build --locked --bin dsau --bin cfservd
         strip target/debug/dsau target/debug/cfservd
@@ -51,7 +43,6 @@ fn released(kind: &str) -> Option<PathBuf> {
         .arg(project())
         .arg(RELEASED)
         .arg(kind)
-        .arg(programs.parent().unwrap())
         .current_dir(&dir)
         .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_PROFILE_DEV_DEBUG", "0")
