@@ -13,7 +13,7 @@ Version:        %{dsau_version}
 Release:        %{?dsau_release}%{!?dsau_release:1}
 Summary:        Keep many machines the same, and act on all of them
 # With the crates that are linked in, which /opt/dsau/share/NOTICES lists.
-License:        (MIT OR Apache-2.0) AND Apache-2.0 AND BSD-3-Clause AND ISC AND MIT
+License:        (MIT OR Apache-2.0) AND Apache-2.0 AND BSD-3-Clause AND ISC AND MIT AND Unicode-3.0
 Group:          System/Management
 Packager:       The dsau developers
 Recommends:     openssh-clients, dbus, /usr/bin/ps
