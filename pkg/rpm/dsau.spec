@@ -188,7 +188,7 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
-* Tue Jan 05 2027 The dsau developers - 0.8.0-1
+* Fri Jan 08 2027 The dsau developers - 0.8.0-1
 - Hosts that need only ssh, more roles, arm64. Read /usr/share/doc/dsau/CHANGELOG.md.
 
 * Mon Jan 04 2027 The dsau developers - 0.7.0-1
