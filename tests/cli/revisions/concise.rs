@@ -97,43 +97,91 @@ fn edits_of_a_file_with_a_secret_are_counted() {
     }
 }
 
+/// A site with secrets and backups, at revision 2. Its first client has a file of its own at the path of a later secret.
+fn site_with_backups() -> Option<(fs::File, Site)> {
+    let (turn, site) = quiet_site()?;
+    master::secrets::enable(&site.master()).unwrap();
+    let policy = fs::read_to_string(site.path("inputs/cfagent.conf")).unwrap();
+    site.write("inputs/cfagent.conf", &policy.replace("backup=false", ""));
+    append(&site, "control: Repository = ( $(root)/repository )");
+    site.clients[0].host.write("copy/key", "its own");
+    site.cfrun(&["--exit-status"]).success();
+    Some((turn, site))
+}
+
+fn copies_of_secrets(site: &Site) -> String {
+    super::checkouts::sh(site.clients[0].host.root.path(), "grep -rl hidden- . | sort")
+}
+
+/// Pushes two revisions, each with other secrets.
+fn push_secrets(site: &Site) {
+    for text in ["hidden-one", "hidden-two"] {
+        for path in ["master_files/all/key.age", "values/all/password.age"] {
+            site.write(path, "");
+            let mut age = Command::new("age");
+            age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
+            age.write_stdin(format!("{text} {path}")).assert().success();
+        }
+        site.cfrun(&["--exit-status"]).success();
+    }
+    let copies = copies_of_secrets(site);
+    assert!(copies.contains("/repository/") && copies.contains("/password"));
+}
+
+fn key_of_first_client(site: &Site) -> String {
+    fs::read_to_string(site.clients[0].host.root.path().join("copy/key")).unwrap()
+}
+
 #[test]
 fn rollback_leaves_no_copy_of_its_secrets() {
     testkit::needs!("age");
     // With an edit by hand, the host takes a shortcut.
     for has_drift in [false, true] {
-        let Some((_turn, site)) = quiet_site() else { return };
-        master::secrets::enable(&site.master()).unwrap();
-        let policy = fs::read_to_string(site.path("inputs/cfagent.conf")).unwrap();
-        site.write("inputs/cfagent.conf", &policy.replace("backup=false", ""));
-        append(&site, "control: Repository = ( $(root)/repository )");
-        let host = &site.clients[0].host;
-        host.write("copy/key", "its own");
-        site.cfrun(&["--exit-status"]).success();
+        let Some((_turn, site)) = site_with_backups() else {
+            return;
+        };
         if has_drift {
-            host.write("copy/motd", "edited");
+            site.clients[0].host.write("copy/motd", "edited");
         }
+        push_secrets(&site);
+
+        site.cfrun(&["--rollback", "2", "--exit-status"]).success();
+        assert_eq!(copies_of_secrets(&site), "", "{has_drift}");
+        assert_eq!(key_of_first_client(&site), "its own");
+    }
+}
+
+#[test]
+fn missed_revision_inherits_no_secrets() {
+    testkit::needs!("age");
+    for (golden_key, is_trial) in [(None, false), (Some("plain"), false), (Some("plain"), true)] {
+        let Some((_turn, site)) = site_with_backups() else {
+            return;
+        };
         site.write("master_files/all/other", "");
-        if !has_drift {
-            site.cfrun(&[]).success();
+        if let Some(text) = golden_key {
+            site.write("master_files/all/key", text);
+            site.chmod("master_files/all/key", 0o600);
         }
-
-        for text in ["hidden-one", "hidden-two"] {
-            for path in ["master_files/all/key.age", "values/all/password.age"] {
-                site.write(path, "");
-                let mut age = Command::new("age");
-                age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
-                age.write_stdin(format!("{text} {path}")).assert().success();
-            }
-            site.cfrun(&["--exit-status"]).success();
+        site.cfrun(&["127.0.0.3"]).success();
+        if golden_key.is_some() {
+            fs::remove_file(site.path("master_files/all/key")).unwrap();
         }
-        let copies = || super::checkouts::sh(host.root.path(), "grep -rl hidden- . | sort");
-        assert!(copies().contains("/repository/") && copies().contains("/password"));
+        push_secrets(&site);
 
-        let earlier = if has_drift { "2" } else { "3" };
-        site.cfrun(&["--rollback", earlier, "--exit-status"]).success();
-        assert_eq!(copies(), "", "{has_drift}");
-        let key = fs::read_to_string(host.root.path().join("copy/key"));
-        assert_eq!(key.unwrap(), "its own");
+        if is_trial {
+            site.cfrun(&["--rollback", "3", "--batch", "1"]).success();
+            site.cfrun(&["--no-freeze", "--exit-status"]).success();
+        } else {
+            site.cfrun(&["--rollback", "3", "--exit-status"]).success();
+        }
+        assert_eq!(copies_of_secrets(&site), "", "{golden_key:?} {is_trial}");
+        assert_eq!(key_of_first_client(&site), golden_key.unwrap_or("its own"));
+
+        // The journals still lead back to the file from before them.
+        let said = output(&site, &["--rollback", "2", "--exit-status"]);
+        assert!(!said.contains("not undone"), "{said}");
+        assert_eq!(copies_of_secrets(&site), "");
+        assert_eq!(key_of_first_client(&site), "its own");
     }
 }

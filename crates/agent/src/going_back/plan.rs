@@ -118,6 +118,26 @@ fn select(changes: &mut Vec<NetChange>, is_selected: &dyn Fn(&NetChange) -> bool
     });
 }
 
+/// A file cannot go back to a withdrawn secret, which its journal no longer has. So that change is merged into the one before it, and the
+/// file goes straight to its earlier state. The latest history comes first.
+fn skip_removed_contents(mut histories: &mut [History<'_>]) {
+    while let [later, earlier @ ..] = histories
+        && !earlier.is_empty()
+    {
+        for change in std::mem::take(&mut later.changes) {
+            let mut candidates = earlier.iter_mut().flat_map(|history| &mut history.changes);
+            if change.is_content_removed()
+                && let Some(before) = candidates.find(|other| other.location() == change.location())
+            {
+                before.merge(change);
+            } else {
+                later.changes.push(change);
+            }
+        }
+        histories = earlier;
+    }
+}
+
 impl Plan {
     /// The plan to take these histories back. The latest comes first.
     pub fn new(paths: &Paths, mut histories: Vec<History<'_>>, parameters: &Parameters<'_>) -> Plan {
@@ -129,6 +149,7 @@ impl Plan {
             pauses_on_full_disk,
             was_completed,
         } = *parameters;
+        skip_removed_contents(&mut histories);
         if let Some(is_selected) = only {
             for history in &mut histories {
                 select(&mut history.changes, is_selected);

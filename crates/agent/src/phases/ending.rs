@@ -102,6 +102,10 @@ impl AgentRun<'_> {
                 "Cannot record the changes of this revision, so it cannot be reverted exactly: {error}"
             ));
         }
+        if let Err(error) = parts.state.trial.remove_withdrawn_secrets() {
+            let text = format_args!("Cannot remove withdrawn secrets from the journals: {error}");
+            parts.report.error(text);
+        }
         undo.close();
         if let Some(why) = undo.take_failure() {
             undo::tell(&mut parts.report, &why);

@@ -8,7 +8,7 @@
 //! *method* is a policy that runs in an agent of its own; it *borrows* the journals of the agent that calls it.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -361,6 +361,33 @@ impl Journal {
             .filter(|change| !change.rights && paths.contains(&key_of(&change.path)))
             .filter_map(|change| change.after.digest().map(String::from))
             .collect()
+    }
+
+    /// Removes the saved contents with one of these digests from journals that are only reverted together, of which the oldest comes
+    /// first. The content before the first change of each file stays, because a revert restores it.
+    pub fn remove_intermediate_contents(journals: &[Journal], digests: &BTreeSet<String>) -> io::Result<()> {
+        let mut changed = HashSet::new();
+        for journal in journals {
+            let Some(store) = UndoStore::open(journal.dir())? else {
+                continue;
+            };
+            for run in store.runs()? {
+                // Nothing can be restored from a damaged log.
+                let record = match store.record(run) {
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
+                    record => record?,
+                };
+                let mut originals = HashSet::new();
+                for change in record.unwrap_or_default().changes {
+                    let is_first = !change.rights && changed.insert(change.location().clone());
+                    if is_first && let OldContent::Content(number) = change.keep {
+                        originals.insert(number);
+                    }
+                }
+                store.remove_contents_of(run, digests, &originals)?;
+            }
+        }
+        Ok(())
     }
 
     /// The old and new paths of the directories that were renamed.

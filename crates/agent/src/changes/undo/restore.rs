@@ -85,7 +85,15 @@ impl Restore {
         self.dir.read(number.to_string().as_str().into()).ok()
     }
 
-    /// The digest of that content.
+    /// Whether that content was saved, and has been removed since, as a withdrawn secret is.
+    pub(super) fn is_content_removed(&self, change: &ObjectChange) -> bool {
+        let OldContent::Content(number) = change.keep else {
+            return false;
+        };
+        matches!(self.dir.look(number.to_string().as_str().into()), Ok(None))
+    }
+
+    /// The digest of the old content.
     pub(super) fn old_digest(&self, change: &ObjectChange) -> Option<[u8; 32]> {
         let OldContent::Content(number) = change.keep else {
             return None;

@@ -95,8 +95,7 @@ impl UndoStore {
     /// The numbers of the logged runs, oldest first.
     pub fn runs(&self) -> io::Result<Vec<u32>> {
         let names = self.dir.names()?;
-        let number = |name: &BString| name.to_str().ok()?.parse().ok();
-        let mut runs: Vec<u32> = names.iter().filter_map(number).collect();
+        let mut runs: Vec<u32> = names.iter().filter_map(number_of).collect();
         runs.sort_unstable();
         Ok(runs)
     }
@@ -157,12 +156,23 @@ impl UndoStore {
     /// Removes the saved contents that have one of these digests. Their files can then no longer be restored.
     pub fn remove_contents(&self, digests: &BTreeSet<String>) -> io::Result<()> {
         for run in self.runs()? {
-            let Some(dir) = self.run(run)? else { continue };
-            for name in dir.names()? {
-                let is_content = name.iter().all(u8::is_ascii_digit);
-                if is_content && content_digest(&dir, name.as_bstr())?.is_some_and(|digest| digests.contains(&digest)) {
-                    dir.unlink(name.as_bstr())?;
-                }
+            self.remove_contents_of(run, digests, &HashSet::new())?;
+        }
+        Ok(())
+    }
+
+    /// As [`UndoStore::remove_contents`], for one run, and without the contents whose numbers are `spared`.
+    pub(super) fn remove_contents_of(
+        &self,
+        run: u32,
+        digests: &BTreeSet<String>,
+        spared: &HashSet<u32>,
+    ) -> io::Result<()> {
+        let Some(dir) = self.run(run)? else { return Ok(()) };
+        for name in dir.names()? {
+            let is_candidate = number_of(&name).is_some_and(|number| !spared.contains(&number));
+            if is_candidate && content_digest(&dir, name.as_bstr())?.is_some_and(|digest| digests.contains(&digest)) {
+                dir.unlink(name.as_bstr())?;
             }
         }
         Ok(())
@@ -207,6 +217,11 @@ impl UndoStore {
         }
         Ok(())
     }
+}
+
+/// Runs and their saved contents are named by numbers.
+fn number_of(name: &BString) -> Option<u32> {
+    name.to_str().ok()?.parse().ok()
 }
 
 /// Writes down how much a run saved, so that nobody has to count its files.

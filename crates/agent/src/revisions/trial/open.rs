@@ -93,7 +93,8 @@ impl Open {
                 && top.id == revision.id
         };
         // A run that finds its generation kept, and has no revert to follow up, leaves the stack as it is and needs no lock.
-        let is_settled = stack.generations.last().is_some_and(is_current) && stack.follow_up.is_none();
+        let is_followed_up = stack.follow_up.is_none() && stack.withdrawn_secrets.is_empty();
+        let is_settled = stack.generations.last().is_some_and(is_current) && is_followed_up;
         let is_locked = !is_settled || generations.has_old_state();
         if is_locked {
             stack = generations.open()?;
@@ -305,13 +306,21 @@ impl Open {
         {
             top.state = top.state.after(Event::Idle(jiff::Timestamp::now().as_millisecond()));
         }
-        if is_whole {
-            stack.follow_up = None;
+        if is_whole && let Some(follow_up) = stack.follow_up.take() {
+            stack.withdrawn_secrets.extend(follow_up.secrets);
         }
 
         self.generations.trim(&stack)?;
         if stack != old_stack {
             self.generations.save(&stack)?;
+        }
+        Ok(())
+    }
+
+    /// To be called after [`Open::finish`].
+    pub fn remove_withdrawn_secrets(&self) -> io::Result<()> {
+        if self.is_locked {
+            self.generations.remove_withdrawn_secrets()?;
         }
         Ok(())
     }

@@ -424,6 +424,11 @@ impl Trial {
         open.finish(paths, is_whole, std::mem::take(&mut self.fetched))
     }
 
+    /// After [`Trial::finish`]: removes the copies of withdrawn secrets from the journals.
+    pub fn remove_withdrawn_secrets(&self) -> io::Result<()> {
+        self.open.as_ref().map_or(Ok(()), Open::remove_withdrawn_secrets)
+    }
+
     /// Releases the generation, and returns what the master should know. The leftovers of the generations in `asked` are included even
     /// if they were reported before. With `is_reported`, all leftovers count as reported from here on.
     pub fn outcome(&mut self, state: &Path, asked: &[u64], is_reported: bool) -> Option<RevisionOutcome> {

@@ -79,6 +79,9 @@ pub(super) struct Stack {
     pub leftovers: Vec<Leftovers>,
     /// Set after a revert, until a run has gone through the whole policy.
     pub follow_up: Option<FollowUp>,
+    /// The digests of withdrawn secrets that the journals may still have; see [`Generations::remove_withdrawn_secrets`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub withdrawn_secrets: BTreeSet<String>,
 }
 
 /// What the run after a revert needs, so that the rules of its own policy react to the restored files.
@@ -312,6 +315,23 @@ impl Generations {
 
     pub fn is_incomplete(&self, generation: &Generation) -> bool {
         generation.is_trimmed || self.dir_of(generation).join(INCOMPLETE).exists()
+    }
+
+    /// A shortcut hands the journals of withdrawn generations over to the next revision, with their copies of secrets. Those journals get
+    /// one name, and are reverted together. A trial ends in the revert of only the top one, so the copies stay until it is confirmed.
+    pub fn remove_withdrawn_secrets(&self) -> io::Result<()> {
+        let mut stack = self.lock()?;
+        let is_kept = |generation: &Generation| generation.state == State::Kept;
+        if stack.withdrawn_secrets.is_empty() || !stack.generations.iter().all(is_kept) {
+            return Ok(());
+        }
+
+        for generations in stack.generations.chunk_by(|one, next| one.name == next.name) {
+            let journals = Vec::from_iter(generations.iter().map(|generation| self.journal(generation)));
+            Journal::remove_intermediate_contents(&journals, &stack.withdrawn_secrets)?;
+        }
+        stack.withdrawn_secrets.clear();
+        self.save(&stack)
     }
 
     /// Removes the oldest journals beyond the limits.
