@@ -113,17 +113,20 @@ fn copies_of_secrets(site: &Site) -> String {
     super::checkouts::sh(site.clients[0].host.root.path(), "grep -rl hidden- . | sort")
 }
 
+fn push_secret(site: &Site, text: &str) {
+    for path in ["master_files/all/key.age", "values/all/password.age"] {
+        site.write(path, "");
+        let mut age = Command::new("age");
+        age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
+        age.write_stdin(format!("{text} {path}")).assert().success();
+    }
+    site.cfrun(&["--exit-status"]).success();
+}
+
 /// Pushes two revisions, each with other secrets.
 fn push_secrets(site: &Site) {
-    for text in ["hidden-one", "hidden-two"] {
-        for path in ["master_files/all/key.age", "values/all/password.age"] {
-            site.write(path, "");
-            let mut age = Command::new("age");
-            age.current_dir(site.path("")).args(["-R", "recipients", "-o", path]);
-            age.write_stdin(format!("{text} {path}")).assert().success();
-        }
-        site.cfrun(&["--exit-status"]).success();
-    }
+    push_secret(site, "hidden-one");
+    push_secret(site, "hidden-two");
     let copies = copies_of_secrets(site);
     assert!(copies.contains("/repository/") && copies.contains("/password"));
 }
@@ -171,7 +174,9 @@ fn missed_revision_inherits_no_secrets() {
 
         if is_trial {
             site.cfrun(&["--rollback", "3", "--batch", "1"]).success();
-            site.cfrun(&["--no-freeze", "--exit-status"]).success();
+            // The next run is a trial too.
+            site.write(MOTD, "two");
+            site.cfrun(&["--batch", "1"]).success();
         } else {
             site.cfrun(&["--rollback", "3", "--exit-status"]).success();
         }
@@ -183,5 +188,24 @@ fn missed_revision_inherits_no_secrets() {
         assert!(!said.contains("not undone"), "{said}");
         assert_eq!(copies_of_secrets(&site), "");
         assert_eq!(key_of_first_client(&site), "its own");
+    }
+}
+
+#[test]
+fn edit_between_two_secrets_is_kept() {
+    testkit::needs!("age");
+    let Some((_turn, site)) = site_with_backups() else {
+        return;
+    };
+    site.write("master_files/all/other", "");
+    site.cfrun(&["127.0.0.3"]).success();
+    push_secret(&site, "hidden-one");
+    site.clients[0].host.write("copy/key", "edited");
+    push_secret(&site, "hidden-two");
+
+    for push in ["3", "2"] {
+        site.cfrun(&["--rollback", push]).success();
+        assert_eq!(key_of_first_client(&site), "edited", "{push}");
+        assert_eq!(copies_of_secrets(&site), "", "{push}");
     }
 }

@@ -7,7 +7,7 @@
 //! that it must run afterwards; it is given only for a shortcut, which leaves out all that this run would do again.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::commands::Repetition;
 use super::files::{Files, LaterEdits};
@@ -118,24 +118,32 @@ fn select(changes: &mut Vec<NetChange>, is_selected: &dyn Fn(&NetChange) -> bool
     });
 }
 
-/// A file cannot go back to a withdrawn secret, which its journal no longer has. So that change is merged into the one before it, and the
-/// file goes straight to its earlier state. The latest history comes first.
-fn skip_removed_contents(mut histories: &mut [History<'_>]) {
+/// A file cannot go back to a withdrawn secret, which its journal no longer has. So its change takes over the one before it, and the file
+/// goes straight to the earlier state. If the revert is then interrupted, the earlier journal finds the file restored already. The latest
+/// history comes first.
+fn merge_over_removed_contents(mut histories: &mut [History<'_>]) {
     while let [later, earlier @ ..] = histories
         && !earlier.is_empty()
     {
-        for change in std::mem::take(&mut later.changes) {
-            let mut candidates = earlier.iter_mut().flat_map(|history| &mut history.changes);
-            if change.is_content_removed()
-                && let Some(before) = candidates.find(|other| other.location() == change.location())
+        for change in &mut later.changes {
+            while change.is_content_removed()
+                && let Some(before) = take_latest_change(earlier, &change.location())
             {
-                before.merge(change);
-            } else {
-                later.changes.push(change);
+                change.prepend(before);
             }
         }
         histories = earlier;
     }
+}
+
+fn take_latest_change(histories: &mut [History<'_>], location: &Path) -> Option<NetChange> {
+    histories.iter_mut().find_map(|history| {
+        let index = history
+            .changes
+            .iter()
+            .position(|change| change.location() == location)?;
+        Some(history.changes.remove(index))
+    })
 }
 
 impl Plan {
@@ -149,7 +157,7 @@ impl Plan {
             pauses_on_full_disk,
             was_completed,
         } = *parameters;
-        skip_removed_contents(&mut histories);
+        merge_over_removed_contents(&mut histories);
         if let Some(is_selected) = only {
             for history in &mut histories {
                 select(&mut history.changes, is_selected);

@@ -8,7 +8,7 @@
 //! *method* is a policy that runs in an agent of its own; it *borrows* the journals of the agent that calls it.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::{ObjectChange, ObjectState, OldContent, Restore, Scope, Undo, UndoStore, Verdict, expand, path_of};
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
-use dsau_transfer::state::{Durability, Store, key_of};
+use dsau_transfer::state::{Durability, Store};
 
 /// How long another agent may hold a journal.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
@@ -348,46 +348,6 @@ impl Journal {
                 .flat_map(|pattern| expand(pattern))
                 .any(|path| path.exists());
         !links_to_watched && moved_to(change).is_none()
-    }
-
-    /// The digests of the contents that its runs have left at these escaped paths.
-    pub fn digests_at(&self, paths: &BTreeSet<String>) -> BTreeSet<String> {
-        if paths.is_empty() {
-            return BTreeSet::new();
-        }
-        let logs = self.logs(&Undo::default()).unwrap_or_default();
-        logs.iter()
-            .flat_map(Restore::changes)
-            .filter(|change| !change.rights && paths.contains(&key_of(&change.path)))
-            .filter_map(|change| change.after.digest().map(String::from))
-            .collect()
-    }
-
-    /// Removes the saved contents with one of these digests from journals that are only reverted together, of which the oldest comes
-    /// first. The content before the first change of each file stays, because a revert restores it.
-    pub fn remove_intermediate_contents(journals: &[Journal], digests: &BTreeSet<String>) -> io::Result<()> {
-        let mut changed = HashSet::new();
-        for journal in journals {
-            let Some(store) = UndoStore::open(journal.dir())? else {
-                continue;
-            };
-            for run in store.runs()? {
-                // Nothing can be restored from a damaged log.
-                let record = match store.record(run) {
-                    Err(error) if error.kind() == io::ErrorKind::InvalidData => None,
-                    record => record?,
-                };
-                let mut originals = HashSet::new();
-                for change in record.unwrap_or_default().changes {
-                    let is_first = !change.rights && changed.insert(change.location().clone());
-                    if is_first && let OldContent::Content(number) = change.keep {
-                        originals.insert(number);
-                    }
-                }
-                store.remove_contents_of(run, digests, &originals)?;
-            }
-        }
-        Ok(())
     }
 
     /// The old and new paths of the directories that were renamed.

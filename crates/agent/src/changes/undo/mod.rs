@@ -10,6 +10,7 @@
 //! | `log` | writing the log of one run |
 //! | `journal` | durable logs of watched paths, which a change depends on: [`Journal`] |
 //! | `scope` | which paths a journal records: [`Scope`] |
+//! | `secrets` | finding the secrets that journals have delivered, and removing their copies |
 //! | `net_change` | the net effect of a journal on each object: [`NetChange`] |
 //! | `retyped` | objects whose directory has become a link, or was one |
 //! | `packaged` | new objects that a package has adopted, which a revert does not remove |
@@ -34,6 +35,7 @@ mod recording;
 mod restore;
 mod retyped;
 mod scope;
+pub mod secrets;
 mod store;
 
 use std::cell::RefCell;

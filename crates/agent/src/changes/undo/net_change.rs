@@ -279,7 +279,7 @@ impl NetChange {
         } else if !later.rights && !self.is_backup() && matches!(later.was, ObjectState::File(_)) {
             // If the later run has `found` other content than the earlier run `left`, somebody has edited the file in between. That edit
             // may still be in the file, and a revert must not destroy it. It is certainly gone only if the later run has written exactly
-            // what the earlier run left. Content that was removed from the log is no edit: only the agent's own is ever removed.
+            // what the earlier run left. Content that was removed from the log is a withdrawn secret, and no edit.
             let left = self.change.after.digest();
             let found = || Some(hex(&digest_of(log.old_content(&later)?).ok()?));
             self.has_foreign_content |= left.is_some()
@@ -290,13 +290,14 @@ impl NetChange {
         self.change.followed_by(later);
     }
 
-    /// Whether its old content has been removed from the journal; see [`Journal::remove_intermediate_contents`].
+    /// Whether its old content has been removed from the journal; see [`super::secrets::remove_intermediate_contents`].
     pub fn is_content_removed(&self) -> bool {
         self.log.is_content_removed(&self.change)
     }
 
-    /// Adds what a later journal has done to the same object, so that a revert leaves out the state in between.
-    pub fn merge(&mut self, later: NetChange) {
+    /// Adds what an earlier journal has done to the same object, so that a revert leaves out the state in between.
+    pub fn prepend(&mut self, earlier: NetChange) {
+        let later = std::mem::replace(self, earlier);
         self.has_foreign_content |= later.has_foreign_content;
         self.follow(later.change, &later.log);
     }

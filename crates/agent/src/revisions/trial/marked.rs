@@ -12,7 +12,7 @@ use std::path::Path;
 
 use super::record::Record;
 use super::stack::{Generation, Generations, Leftovers, Stack};
-use crate::changes::undo::Undo;
+use crate::changes::undo::{Undo, secrets};
 use crate::going_back::{History, Outcome, Parameters, Plan};
 use crate::records::ledger::{DIR as LEDGERS, Ledger};
 use crate::records::remnant::Remnant;
@@ -178,6 +178,15 @@ impl<'g> Marked<'g> {
         follow_up.commands.clone_from(&outcome.repeated);
         follow_up.reloads.extend(outcome.reloads.clone());
 
+        let oldest_first = self.generations.iter().rev();
+        let journals = Vec::from_iter(oldest_first.map(|(generation, _)| self.store.journal(generation)));
+        let paths = plan
+            .stages
+            .iter()
+            .flat_map(|stage| stage.effects.secrets.clone())
+            .collect();
+        follow_up.secrets.extend(secrets::delivered_contents(&journals, &paths));
+
         let mut failures: Vec<String> = outcome
             .failures
             .iter()
@@ -189,8 +198,6 @@ impl<'g> Marked<'g> {
         let index = self.stack.leftovers.len();
         for ((generation, _), stage) in self.generations.iter().zip(&plan.stages) {
             follow_up.classes.extend(stage.sequel.classes.iter().cloned());
-            let journal = self.store.journal(generation);
-            follow_up.secrets.extend(journal.digests_at(&stage.effects.secrets));
             outcome.remains.extend(stage.sequel.remains.iter().cloned());
 
             let leftovers = Leftovers {

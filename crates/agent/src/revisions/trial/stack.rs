@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Objection, Record};
 use super::state::{Event, State};
-use crate::changes::undo::{Journal, Scope};
+use crate::changes::undo::{Journal, Scope, secrets};
 use crate::services::ConfigChange;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::files::{GENERATION, STACK};
@@ -317,21 +317,28 @@ impl Generations {
         generation.is_trimmed || self.dir_of(generation).join(INCOMPLETE).exists()
     }
 
-    /// A shortcut hands the journals of withdrawn generations over to the next revision, with their copies of secrets. Those journals get
-    /// one name, and are reverted together. A trial ends in the revert of only the top one, so the copies stay until it is confirmed.
+    /// Removes the copies of withdrawn secrets from the journals that a shortcut has handed over to the next revision. Those journals share
+    /// its name, so a withdrawal reverts them together. An expired trial reverts only the top one, so they wait for the confirmation.
     pub fn remove_withdrawn_secrets(&self) -> io::Result<()> {
         let mut stack = self.lock()?;
-        let is_kept = |generation: &Generation| generation.state == State::Kept;
-        if stack.withdrawn_secrets.is_empty() || !stack.generations.iter().all(is_kept) {
+        if stack.withdrawn_secrets.is_empty() {
             return Ok(());
         }
 
+        let mut is_complete = true;
         for generations in stack.generations.chunk_by(|one, next| one.name == next.name) {
+            if generations.len() > 1 && generations.iter().any(|generation| generation.state != State::Kept) {
+                is_complete = false;
+                continue;
+            }
             let journals = Vec::from_iter(generations.iter().map(|generation| self.journal(generation)));
-            Journal::remove_intermediate_contents(&journals, &stack.withdrawn_secrets)?;
+            secrets::remove_intermediate_contents(&journals, &stack.withdrawn_secrets)?;
         }
-        stack.withdrawn_secrets.clear();
-        self.save(&stack)
+        if is_complete {
+            stack.withdrawn_secrets.clear();
+            self.save(&stack)?;
+        }
+        Ok(())
     }
 
     /// Removes the oldest journals beyond the limits.
