@@ -158,7 +158,7 @@ fn rollback_leaves_no_copy_of_its_secrets() {
 fn missed_revision_inherits_no_secrets() {
     testkit::needs!("age");
     for (golden_key, is_trial) in [(None, false), (Some("plain"), false), (Some("plain"), true)] {
-        let Some((_turn, site)) = site_with_backups() else {
+        let Some((_turn, mut site)) = site_with_backups() else {
             return;
         };
         site.write("master_files/all/other", "");
@@ -173,9 +173,13 @@ fn missed_revision_inherits_no_secrets() {
         push_secrets(&site);
 
         if is_trial {
-            site.cfrun(&["--rollback", "3", "--batch", "1"]).success();
-            // The next run is a trial too.
+            // The host misses the rollback too, and gets the next revision on trial.
+            site.clients[0].kill();
+            site.cfrun(&["--rollback", "3", "--exit-status"]).failure();
+            site.clients[0].again();
             site.write(MOTD, "two");
+            site.cfrun(&["--batch", "1"]).success();
+            site.write(MOTD, "three");
             site.cfrun(&["--batch", "1"]).success();
         } else {
             site.cfrun(&["--rollback", "3", "--exit-status"]).success();
