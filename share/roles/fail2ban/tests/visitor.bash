@@ -9,5 +9,6 @@ add_visitor() {
 }
 LOGIN='ssh -n -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o ConnectTimeout=3 -l unknown'
 reaches() { nsenter --net=/run/netns/visitor timeout 3 bash -c ": </dev/tcp/192.0.2.1/$1"; }
+# A ban that begins during the login leaves ssh waiting for an answer.
 # shellcheck disable=SC2086 # it is a command line
-is_banned_after_login() { nsenter --net=/run/netns/visitor $LOGIN 192.0.2.1 true || not reaches 22; }
+is_banned_after_login() { nsenter --net=/run/netns/visitor timeout 10 $LOGIN 192.0.2.1 true || not reaches 22; }

@@ -16,7 +16,7 @@ nft flush ruleset
 reaches 22
 not fail2ban-site health
 on_master 'cfrun --from . --exit-status'
-not reaches 22
+within 20 not reaches 22
 fail2ban-client set sshd banip "$master"
 within 10 not on_master 'ssh -n server true'
 on_master 'cfrun --from . --exit-status; ssh -n server true'

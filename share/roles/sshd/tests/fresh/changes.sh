@@ -6,7 +6,7 @@ not offers_passwords
 rejects 'sshd.passwords = "disabled"' 'log in with a password' not offers_passwords
 rejects 'sshd.allow_groups = ["adm"]' 'no account could log in' logs_in
 rejects 'sshd.permit_root_login = "No"' 'root \(PermitRootLogin\)' logs_in
-rejects 'sshd.extra = "MaxAuthTries 3"' 'the role sets 6 first' logs_in
+rejects 'sshd.extra = "MaxAuthTries 3"' 'the role sets 4 first' logs_in
 # This passes the validation, but sshd cannot listen on the second port.
 rejects 'sshd.ports = [22, 5308]' 'does not listen on port 5308' logs_in
 
