@@ -69,6 +69,7 @@ const KNOWN: &[&str] = &[
     "push:release push:release absence:web2 rollback rollback",
     "kill-in-load:web1 push:bad-key rollout:bad-release-file",
     "push:bad-other-release rollout:bad-release-and-setting",
+    "kill-in-load:web1 push:moved-file return push:bad-secret push:download",
 ];
 
 /// One step of each kind that leaves a different state behind.

@@ -18,7 +18,7 @@ use crate::{Job, Level, Outcome, Run};
 use dsau_policy::Rule;
 use dsau_transfer::fsx::Place;
 use units::Units;
-use verdict::{Verdict, decide, is_adopted, is_destination};
+use verdict::{Verdict, decide, decide_missing, is_adopted, is_destination};
 
 /// An object of the ledger that no copy provides any more.
 pub struct Candidate {
@@ -82,7 +82,7 @@ impl Remover {
         let result = match place {
             Ok(place) => self.remove_at(run, job, candidate, At::of(&place)),
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-                Ok(Verdict::Gone)
+                Ok(decide_missing(run, &candidate.path))
             }
             Err(error) => Err(error),
         };

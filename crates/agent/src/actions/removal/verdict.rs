@@ -44,8 +44,7 @@ pub fn decide(
 ) -> io::Result<Verdict> {
     let At { dir, name, path } = at;
     let Some(meta) = run.effects.files.look(dir, name, path)? else {
-        let may_return = run.effects.state.services.may_revert(path);
-        return Ok(if may_return { Verdict::Pending } else { Verdict::Gone });
+        return Ok(decide_missing(run, path));
     };
 
     if meta.is_dir() {
@@ -73,6 +72,15 @@ pub fn decide(
         return Ok(Verdict::Kept(why));
     }
     Ok(Verdict::Remove { is_dir: meta.is_dir() })
+}
+
+/// Decides about an object that does not exist, whether or not its directory does. The ledger must still know it if it comes back.
+pub fn decide_missing(run: &Run<'_>, path: &Path) -> Verdict {
+    if run.effects.state.services.may_revert(path) {
+        Verdict::Pending
+    } else {
+        Verdict::Gone
+    }
 }
 
 fn reason_to_keep(
