@@ -133,7 +133,9 @@ class Day:
         tree = tree or self.tree
         options += " --allow-stopped" * (tree.serial in self.rolled_back)
         self.site.cfrun(" ".join(["--exit-status", *dict.fromkeys(options.split()), *names]), self.status_for(names))
-        self.rolled_back.discard(tree.serial)
+        # On a strict site, consent for some hosts is none for the others.
+        if not (self.site.is_strict and names):
+            self.rolled_back.discard(tree.serial)
         self.unfinished = None
         for name in names or self.hosts:
             if name in self.on() or "--batch" not in options or self.is_released(tree, name):
