@@ -110,6 +110,8 @@ impl WizardSite {
                 shell.args(["-c", start, "sh"]);
                 shell.arg(site.root(&host).join("opt/dsau/sbin/cfservd"));
                 assert!(shell.arg(site.root(&host).join(PID)).status().unwrap().success());
+                // This waits for the program. Until then, the wizard would find no cfservd, and a rollback would stop it.
+                assert!(site.runs(&host));
             }
         }
         site

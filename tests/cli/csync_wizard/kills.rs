@@ -1,7 +1,7 @@
 //! Kills csync_wizard with SIGKILL before each message and before each step on a client or service. The next run must finish
 //! or roll back; nothing may stay half configured.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
@@ -67,6 +67,15 @@ fn state(site: &WizardSite) -> BTreeMap<String, String> {
     all
 }
 
+/// The items of a state that are not as expected, each with the expected and the actual value.
+fn differences(expected: &BTreeMap<String, String>, actual: &BTreeMap<String, String>) -> BTreeSet<String> {
+    let names = expected.keys().chain(actual.keys());
+    names
+        .filter(|name| expected.get(*name) != actual.get(*name))
+        .map(|name| format!("{name}: {:?}, but is {:?}", expected.get(name), actual.get(name)))
+        .collect()
+}
+
 fn keys(site: &WizardSite) -> Vec<String> {
     ["m", "c1", "c2"]
         .map(|host| site.read(host, &format!("{KEYS}/localhost.pub")))
@@ -118,7 +127,9 @@ fn kill_at_each_event(base: &WizardSite, input: &str, keys_too: bool) {
                     let now = state(&site);
                     assert!(
                         now == before || now == after,
-                        "{when}\n--- before\n{before:#?}\n--- after\n{after:#?}\n--- now\n{now:#?}"
+                        "neither the new state: {:#?}\nnor the old one: {:#?}\n{when}",
+                        differences(&after, &now),
+                        differences(&before, &now)
                     );
                     // An interrupted --undo is always rolled back.
                     if screen.contains("was interrupted while it") && !keys_too && input != "undo" {
