@@ -213,3 +213,20 @@ fn edit_between_two_secrets_is_kept() {
         assert_eq!(copies_of_secrets(&site), "", "{push}");
     }
 }
+
+#[test]
+fn secret_that_was_put_back_by_hand_is_withdrawn() {
+    testkit::needs!("age");
+    let Some((_turn, site)) = site_with_backups() else {
+        return;
+    };
+    push_secret(&site, "hidden-one");
+    let first = key_of_first_client(&site);
+    push_secret(&site, "hidden-two");
+    site.clients[0].host.write("copy/key", &first);
+    site.cfrun(&["--no-freeze", "--exit-status"]).success();
+
+    site.cfrun(&["--rollback", "2", "--exit-status"]).success();
+    assert_eq!(copies_of_secrets(&site), "");
+    assert_eq!(key_of_first_client(&site), "its own");
+}

@@ -7,7 +7,7 @@ use super::{Journal, OldContent, Undo, UndoStore, hex};
 use dsau_transfer::state::key_of;
 
 /// The digests of the contents that the journals have brought to these escaped paths. What the host had before them, or what somebody has
-/// written between two runs, is left out, even if a revert has written it again.
+/// written between two runs, is left out, even if a revert has written it again. A delivered content that somebody has put back still counts.
 pub fn delivered_contents(journals: &[Journal], paths: &BTreeSet<String>) -> BTreeSet<String> {
     if paths.is_empty() {
         return BTreeSet::new();
@@ -28,7 +28,7 @@ pub fn delivered_contents(journals: &[Journal], paths: &BTreeSet<String>) -> BTr
             let new = change.after.digest().map(String::from);
             let expected = last_written.insert(change.path.clone(), new.clone()).flatten();
             if old != expected {
-                found.extend(old);
+                found.extend(old.filter(|digest| !written.contains(digest)));
             }
             written.extend(new);
         }
