@@ -230,3 +230,32 @@ fn secret_that_was_put_back_by_hand_is_withdrawn() {
     assert_eq!(copies_of_secrets(&site), "");
     assert_eq!(key_of_first_client(&site), "its own");
 }
+
+#[test]
+fn secret_that_an_expired_trial_brings_back_is_withdrawn() {
+    testkit::needs!("age");
+    let Some((_turn, mut site)) = site_with_backups() else {
+        return;
+    };
+    site.write("master_files/all/key", "plain");
+    site.chmod("master_files/all/key", 0o600);
+    site.cfrun(&["127.0.0.3"]).success();
+    fs::remove_file(site.path("master_files/all/key")).unwrap();
+    push_secrets(&site);
+    site.clients[0].kill();
+    site.cfrun(&["--rollback", "3", "--exit-status"]).failure();
+    site.clients[0].again();
+
+    // The master keeps the revision, but its confirmation does not reach the agent.
+    let agent = fs::read_to_string(site.clients[0].host.root.path().join("bin/hook")).unwrap();
+    site.hook(0, &format!("case $* in *--confirm*) exit 0; esac\n{agent}"));
+    site.write(MOTD, "two");
+    site.cfrun(&["--batch", "1", "--confirm-timeout", "3"]).success();
+    support::wait_for("the end of the trial", || {
+        key_of_first_client(&site).starts_with("hidden-")
+    });
+
+    site.cfrun(&["--no-freeze", "--exit-status"]).success();
+    assert_eq!(key_of_first_client(&site), "plain");
+    assert_eq!(copies_of_secrets(&site), "");
+}

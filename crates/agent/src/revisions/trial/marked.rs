@@ -186,6 +186,8 @@ impl<'g> Marked<'g> {
             .flat_map(|stage| stage.effects.secrets.clone())
             .collect();
         follow_up.secrets.extend(secrets::delivered_contents(&journals, &paths));
+        // The revert may have brought back a secret that was withdrawn earlier, and the next run would make new copies of it.
+        follow_up.secrets.extend(self.stack.withdrawn_secrets.iter().cloned());
 
         let mut failures: Vec<String> = outcome
             .failures
