@@ -13,6 +13,15 @@ const CLUSTER: &str = "cd /root; printf '#!/bin/sh\\necho lab\\n' >ask; chmod 75
 const ALL_VOTES: &str = "corosync-quorumtool -s | grep 'Total votes: *5'";
 /// Corosync aborts while the node starts. The process that forks it may end before the signal, and its handler can deadlock.
 const CRASH: &str = "until p=$(pidof -s corosync) && kill -ABRT $p; do sleep 0.1; done; sleep 2; kill -KILL $p; :";
+/// Pacemaker terminates once, in one of the last steps of cmrunnode. It does so if it hears of its own fencing after a quick boot.
+const TERMINATE_LATE: &str = r#"mv /usr/sbin/stonith_admin /root; cat >/usr/sbin/stonith_admin <<'END'; chmod 755 /usr/sbin/stonith_admin
+#!/bin/sh
+if [ "$1" = --cleanup ] && mkdir /run/terminated; then
+    kill $(pidof pacemakerd)
+    while pidof pacemakerd >/dev/null; do sleep 0.1; done
+fi
+exec /root/stonith_admin "$@"
+END"#;
 
 #[test]
 fn server_votes_for_the_node_that_is_left() {
@@ -31,6 +40,19 @@ fn server_votes_for_the_node_that_is_left() {
     lab.ok("n2", "seq 4 | xargs -P 4 -I N cmrunnode");
     assert_eq!(ended(crash).code, 0, "Corosync was not killed");
     lab.wait("n2", ALL_VOTES);
+}
+
+#[test]
+fn start_outlasts_a_pacemaker_that_terminates_late() {
+    let Some(lab) = Lab::of(&["n1:member", "n2:member", "qs:quorum"]) else {
+        return;
+    };
+    lab.ok("n1", CLUSTER);
+    lab.ok("n2", "cmhaltnode");
+    lab.ok("n2", TERMINATE_LATE);
+    lab.ok("n2", "cmrunnode");
+    lab.ok("n2", "test -d /run/terminated && pidof pacemaker-controld");
+    lab.wait("n1", "crm_mon -1 | grep 'Online:.* n2 '");
 }
 
 #[test]

@@ -273,10 +273,10 @@ fn form(
             Some((member, state)) => {
                 let missing = missing_nodes(state);
                 match go_on_without_absent(nodes, member, state, absent, patience) {
-                    // A daemon that is busy with a new membership answers the next time.
-                    Err(ControlError::Engine(error @ (EngineError::Failed { .. } | EngineError::Silent { .. }))) => {
-                        error.to_string()
-                    }
+                    // A daemon that is busy with a new membership answers the next time, and one that has terminated is started again.
+                    Err(ControlError::Engine(
+                        error @ (EngineError::Failed { .. } | EngineError::Silent { .. } | EngineError::NotRunning),
+                    )) => error.to_string(),
                     Err(error) => return Err(error),
                     Ok(()) if missing.is_empty() => "there is no quorum".to_string(),
                     Ok(()) => format!("waiting for {}", missing.join(", ")),
@@ -384,6 +384,28 @@ pub fn run_node(
     };
     form(nodes, &[&member.name], &Absent::Awaited, detached, &patience, say)?;
 
+    match complete_start(nodes, survey, member) {
+        // A node that was reset can count as joined in the moment before its Pacemaker hears of the fencing and terminates. `form` starts
+        // it again. The cluster knows the detached packages by now.
+        Err(ControlError::Engine(error)) => {
+            say(&format!("Waiting for node {} to join again: {error}.", member.name));
+            let patience = Patience::from_now(JOIN);
+            form(
+                nodes,
+                &[&member.name],
+                &Absent::Awaited,
+                Detached::new(),
+                &patience,
+                say,
+            )?;
+            complete_start(nodes, survey, member)
+        }
+        result => result,
+    }
+}
+
+/// Lets a node that has joined run packages. Every step may be repeated.
+fn complete_start(nodes: &ClusterNodes, survey: &Survey, member: &Member) -> Result<(), ControlError> {
     let engine = Engine::new(member);
     let state = engine.state()?;
     // An interrupted halt can leave a node in standby.
@@ -410,6 +432,9 @@ pub fn run_node(
     if let Err(error) = engine.adjust_votes(&state, None) {
         log::warn!("cannot adjust the quorum votes: {error}");
     }
+
+    // The CIB can show the node as joined before its controller has handled the news of a fencing. So the controller itself must answer.
+    engine.sees_node(&member.name)?;
     Ok(())
 }
 
