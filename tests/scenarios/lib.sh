@@ -104,8 +104,12 @@ within() {
     done
 }
 
-# soon SECONDS HOST LINE: ends the scenario unless the line succeeds in time.
-soon() { within "$1" on "$2" "$3" || fail "not within $1 s: $2# $3"; }
+# soon SECONDS HOST LINE: ends the scenario unless the line succeeds in time. It is then run once more, to show what it prints.
+soon() {
+    within "$1" on "$2" "$3" && return
+    on "$2" "$3" </dev/null >&2 || :
+    fail "not within $1 s: $2# $3"
+}
 
 # run_parts CHECK NAME...: calls each function, then CHECK, and exits with 1 if one failed. Every command that fails outside a
 # condition counts, so a part whose fault could not be injected does not pass.
