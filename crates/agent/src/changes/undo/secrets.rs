@@ -7,7 +7,8 @@ use super::{Journal, OldContent, Undo, UndoStore, hex};
 use dsau_transfer::state::key_of;
 
 /// The digests of the contents that the journals have brought to these escaped paths. What the host had before them, or what somebody has
-/// written between two runs, is left out, even if a revert has written it again. A delivered content that somebody has put back still counts.
+/// written between two runs, is left out, even if a revert has written it again.
+/// A delivered content that somebody has put back still counts.
 pub fn delivered_contents(journals: &[Journal], paths: &BTreeSet<String>) -> BTreeSet<String> {
     if paths.is_empty() {
         return BTreeSet::new();
