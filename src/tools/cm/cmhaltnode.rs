@@ -147,7 +147,10 @@ fn halt(
     if may_be_fenced && let Some(before) = before {
         let mut others = site.node_names();
         others.retain(|name| *name != member.name && before.node(name).is_some_and(|node| node.online));
-        if let Ok((witness, _)) = site.connect(&others).0.into_running() {
+        // This node is asked first, since a connection with the others waits for each login that hangs.
+        let (local, remote): (Vec<_>, Vec<_>) = others.into_iter().partition(|name| *name == site.here);
+        let find_witness = |names: &[&str]| site.connect(names).0.into_running().ok();
+        if let Some((witness, _)) = find_witness(&local).or_else(|| find_witness(&remote)) {
             confirm_left(&Engine::new(&witness), &site.cluster, &member.name, before)?;
         }
     }
