@@ -385,19 +385,11 @@ pub fn run_node(
     form(nodes, &[&member.name], &Absent::Awaited, detached, &patience, say)?;
 
     match complete_start(nodes, survey, member) {
-        // A node that was reset can count as joined in the moment before its Pacemaker hears of the fencing and terminates. `form` starts
-        // it again. The cluster knows the detached packages by now.
+        // A node that was reset can count as joined in the moment before its Pacemaker hears of the fencing and terminates. The wait
+        // starts it again. The cluster knows the detached packages by now.
         Err(ControlError::Engine(error)) => {
             say(&format!("Waiting for node {} to join again: {error}.", member.name));
-            let patience = Patience::from_now(JOIN);
-            form(
-                nodes,
-                &[&member.name],
-                &Absent::Awaited,
-                Detached::new(),
-                &patience,
-                say,
-            )?;
+            wait_for(nodes, &[&member.name], JOIN)?;
             complete_start(nodes, survey, member)
         }
         result => result,
