@@ -48,9 +48,22 @@ up() {
 # before_down STATUS: a scenario redefines it to print logs after a failure, or to clean up.
 before_down() { :; }
 
+# The nodes of 'start_cluster'.
+cluster_nodes=()
+
+# A command of the cluster only says that a package has failed. The reason is on the node, and goes with the lab.
+show_package_logs() {
+    local node
+    for node in "${cluster_nodes[@]}"; do
+        T=15 on "$node" 'tail -v -n 25 /var/adm/cmcluster/log/*.log || :; crm_mon -1 --include=none,failures' </dev/null 2>&1 |
+            sed "s/^/$node: /"
+    done
+}
+
 finish() {
     local status=$?
     trap - EXIT ERR
+    [ "$status" = 0 ] || show_package_logs >&2 || :
     before_down $status >&2 || :
     [ -n "${KEEP-}" ] || lab down || status=1
     rm -rf "$scratch"
@@ -135,6 +148,7 @@ run_parts() {
 
 # start_cluster NODE...: creates and starts a cluster of these hosts, which the lab's power switch fences.
 start_cluster() {
+    cluster_nodes=("$@")
     logins "$@"
     must "$1" "cmquerycl -C /root/cluster.ascii ${*/#/-n } --fence fence_lab &&
         sed -i 's/^MEMBER_TIMEOUT.*/MEMBER_TIMEOUT 6000000/' /root/cluster.ascii && cmapplyconf -f -C /root/cluster.ascii && cmruncl"
