@@ -132,3 +132,21 @@ fn old_agent_gets_no_form_that_it_would_misread() {
     site.write("master_files/all/x.cftemplate", "{{upper host}}");
     is_refused("");
 }
+
+/// An old cfservd or csync_mon drops the fields that it does not know from the reports that it files.
+#[test]
+fn new_agent_is_recognized_in_a_report_that_an_old_master_has_filed() {
+    let site = site();
+    let rules = "classes: app = ( web[1-2] ) directories: /x when=on";
+    site.write("roles/app/role.toml", "version = '1'\nadopt = ['/etc/app']");
+    for (version, status) in [("0.7.0", 1), ("0.8.0", 0), ("0.10.1", 0)] {
+        let report = RunReport {
+            version: version.into(),
+            ..RunReport::default()
+        };
+        Archive::of_master(&site.master())
+            .file_pushed("127.0.0.3", report)
+            .unwrap();
+        push(&site, rules).code(status);
+    }
+}

@@ -11,6 +11,7 @@
 //! | `report`, `note` | the report of one run, [`RunReport`], its changes and failures, and its limits |
 //! | `generations` | what a report says about trials and withdrawals: [`GenerationsReport`] |
 //! | `facts` | system, kernel, uptime and pending updates of a host: [`Facts`] |
+//! | `feature` | what the agent of a report is able to do |
 //! | `source` | the digest of what a client copies: [`SourceDigest`] |
 //! | `archive`, `history` | the reports that a master keeps, [`Archive`], and the recent runs of a host |
 //! | `sequence`, `newest` | the order of reports and calls, and the last run of each host: [`NewestReports`] |
@@ -25,6 +26,7 @@
 mod alerts;
 mod archive;
 mod facts;
+mod feature;
 mod generations;
 mod health;
 mod history;
@@ -44,6 +46,7 @@ mod state;
 pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
 pub use facts::{Facts, Updates};
+pub(crate) use feature::Feature;
 pub use generations::{GenerationsReport, Withdrawn};
 pub use health::{ClusterHealth, Collection, HostLogs};
 pub use history::{PastRun, RunOutcome};

@@ -9,7 +9,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::{Operator, PushError, Request};
 use crate::downloads;
-use crate::fleet::{NewestReports, RunReport};
+use crate::fleet::{Feature, NewestReports, RunReport};
 use crate::history::{TreeState, class_of};
 use crate::registry::Registry;
 use crate::registry::access::Site;
@@ -28,8 +28,7 @@ pub struct Lack {
     pub message: &'static str,
     /// What helps besides an upgrade.
     pub remedy: &'static str,
-    /// Whether the agent that has sent this report has it.
-    is_known: fn(&RunReport) -> bool,
+    feature: Feature,
     /// Whether the pushed tree uses it at all.
     is_used: fn(&Uses<'_>) -> bool,
     /// Whether this host of the push needs it. `None` if the nodes of the master's cluster need it, since each can become the master.
@@ -44,7 +43,7 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these hosts would get a file with derived values, but their dsau is too old for that",
         remedy: REPORT,
-        is_known: |report| report.knows_derived_values,
+        feature: Feature::DERIVED_VALUES,
         is_used: |uses| !uses.with_formulas.is_empty(),
         is_needed: Some(|uses, site, host| uses.is_any_served(&uses.with_formulas, site, host)),
     },
@@ -52,21 +51,21 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these nodes can become the master, but their dsau is too old for downloads and roles",
         remedy: REPORT,
-        is_known: |report| report.knows_roles,
+        feature: Feature::ROLES,
         is_used: |uses| !uses.outline.roles().is_empty() || uses.has_downloads,
         is_needed: None,
     },
     Lack {
         message: "these hosts would get a role, but their dsau is too old for roles",
         remedy: REPORT,
-        is_known: |report| report.knows_roles,
+        feature: Feature::ROLES,
         is_used: |uses| !uses.outline.roles().is_empty(),
         is_needed: Some(|_, site, host| site.role_of_old_agent(host).is_some()),
     },
     Lack {
         message: "these hosts would read a rule with drain=, but their dsau is too old for it",
         remedy: "or move the rule to a file that they do not import",
-        is_known: |report| report.knows_roles,
+        feature: Feature::ROLES,
         is_used: |uses| uses.outline.has_attribute("drain"),
         is_needed: Some(|uses, site, host| {
             uses.reads(ROLES_CLASS, site, host, |classes| {
@@ -78,14 +77,14 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these nodes can become the master, but their dsau is too old for roles with role.toml",
         remedy: REPORT,
-        is_known: |report| report.knows_role_descriptions,
+        feature: Feature::ROLE_DESCRIPTIONS,
         is_used: |uses| uses.described_roles.iter().any(|role| uses.outline.uses_role(role)),
         is_needed: None,
     },
     Lack {
         message: "these hosts would get a role with role.toml, but their dsau is too old for that",
         remedy: REPORT,
-        is_known: |report| report.knows_role_descriptions,
+        feature: Feature::ROLE_DESCRIPTIONS,
         is_used: |uses| !uses.described_roles.is_empty(),
         is_needed: Some(|uses, site, host| {
             site.access(host)
@@ -97,7 +96,7 @@ const LACKS: &[Lack] = &[
         message: "these nodes can become the master, but their dsau is too old for built releases, and for downloads with exclude, \
                   initial or decompress",
         remedy: REPORT,
-        is_known: |report| report.knows_releases,
+        feature: Feature::RELEASES,
         is_used: |uses| uses.outline.has_section(Section::Releases) || uses.has_newer_keys,
         is_needed: None,
     },
@@ -105,7 +104,7 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these hosts would read a rule in releases: or get a download with initial, but their dsau is too old for that",
         remedy: REPORT,
-        is_known: |report| report.knows_releases,
+        feature: Feature::RELEASES,
         is_used: |uses| uses.outline.has_section(Section::Releases) || !uses.with_initial.is_empty(),
         is_needed: Some(|uses, site, host| {
             uses.is_any_served(&uses.with_initial, site, host)
@@ -117,14 +116,14 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these nodes can become the master, but their dsau is too old for database=, buildinput= and --rebuild",
         remedy: REPORT,
-        is_known: |report| report.knows_databases,
+        feature: Feature::DATABASES,
         is_used: |uses| uses.has_newer_releases(),
         is_needed: None,
     },
     Lack {
         message: "these hosts would read a rule in releases:, but their dsau is too old for database=, buildinput= and --rebuild",
         remedy: REPORT,
-        is_known: |report| report.knows_databases,
+        feature: Feature::DATABASES,
         is_used: |uses| uses.has_newer_releases(),
         is_needed: Some(|uses, site, host| {
             uses.reads(DATABASES_CLASS, site, host, |classes| {
@@ -139,7 +138,7 @@ const LACKS: &[Lack] = &[
         message: "these nodes can become the master, but their dsau is too old for when=, ranges in groups, commands without a path \
                   and the helpers for texts",
         remedy: REPORT,
-        is_known: |report| report.knows_when,
+        feature: Feature::WHEN,
         is_used: |uses| {
             uses.outline.has_attribute(WHEN)
                 || uses.outline.has_ranges()
@@ -151,7 +150,7 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these hosts would read a rule with when=, but their dsau is too old for it",
         remedy: "or move the rule to a file that they do not import",
-        is_known: |report| report.knows_when,
+        feature: Feature::WHEN,
         is_used: |uses| uses.outline.has_attribute(WHEN),
         is_needed: Some(|uses, site, host| {
             uses.reads(WHEN_CLASS, site, host, |classes| {
@@ -163,14 +162,14 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these hosts may be named by a range in a group, but their dsau is too old for ranges",
         remedy: "or write their names out",
-        is_known: |report| report.knows_when,
+        feature: Feature::WHEN,
         is_used: |uses| uses.outline.has_ranges(),
         is_needed: Some(|uses, _, host| uses.outline.may_be_in_range(host)),
     },
     Lack {
         message: "these hosts would read a command without a path or with a colon, but their dsau is too old for that",
         remedy: "or write the absolute path, and \\: for the colon",
-        is_known: |report| report.knows_when,
+        feature: Feature::WHEN,
         is_used: |uses| uses.outline.has_newer_commands(),
         is_needed: Some(|uses, site, host| {
             uses.reads(WHEN_CLASS, site, host, |classes| {
@@ -181,7 +180,7 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these hosts would get a template or formula with dsau_codename or a helper for texts, but their dsau is too old for that",
         remedy: REPORT,
-        is_known: |report| report.knows_when,
+        feature: Feature::WHEN,
         is_used: |uses| !uses.with_newer_names.is_empty(),
         is_needed: Some(|uses, site, host| uses.is_any_served(&uses.with_newer_names, site, host)),
     },
@@ -189,14 +188,14 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these nodes can become the master, but their dsau is too old for [[mistake]] and [[after_leaving]] in role.toml",
         remedy: REPORT,
-        is_known: |report| report.knows_adoption,
+        feature: Feature::ADOPTION,
         is_used: |uses| !uses.newer_roles.is_empty(),
         is_needed: None,
     },
     Lack {
         message: "these hosts would get a role with [[mistake]] or [[after_leaving]], but their dsau is too old for that",
         remedy: REPORT,
-        is_known: |report| report.knows_adoption,
+        feature: Feature::ADOPTION,
         is_used: |uses| !uses.newer_roles.is_empty(),
         is_needed: Some(|uses, site, host| {
             site.access(host)
@@ -208,14 +207,14 @@ const LACKS: &[Lack] = &[
     Lack {
         message: "these nodes can become the master, but their dsau is too old for adopted paths",
         remedy: REPORT,
-        is_known: |report| report.knows_adoption,
+        feature: Feature::ADOPTION,
         is_used: |uses| uses.has_adoption(),
         is_needed: None,
     },
     Lack {
         message: "these hosts would adopt paths, but their dsau is too old for that",
         remedy: REPORT,
-        is_known: |report| report.knows_adoption,
+        feature: Feature::ADOPTION,
         is_used: |uses| uses.has_adoption(),
         is_needed: Some(|uses, site, host| {
             let has_role = |role: &String| uses.adopting_roles.contains(role);
@@ -372,7 +371,7 @@ pub(super) fn check(
         hosts
             .into_iter()
             .filter_map(|host| Some((reports.of(&host)?, host)))
-            .filter(|(report, _)| !report.version.is_empty() && used.iter().any(|lack| !(lack.is_known)(report)))
+            .filter(|(report, _)| !report.version.is_empty() && used.iter().any(|lack| !lack.feature.is_in(report)))
             .collect::<Vec<_>>()
     };
     let old_hosts = versions(request.hosts.iter().map(ToString::to_string).collect());
@@ -396,7 +395,7 @@ pub(super) fn check(
         };
         let hosts: Vec<_> = candidates
             .iter()
-            .filter(|(report, host)| !(lack.is_known)(report) && needs(host))
+            .filter(|(report, host)| !lack.feature.is_in(report) && needs(host))
             .map(|(_, host)| host.clone())
             .collect();
         if !hosts.is_empty() {
