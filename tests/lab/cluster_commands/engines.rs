@@ -2,6 +2,11 @@
 
 use super::{LAB, NODES, actions, refused, shows};
 
+/// The process that starts a package then sees the cluster only after Pacemaker has begun to clean up a failed start.
+const SLOW_STATUS: &str = r#"cp /usr/sbin/crm_mon /root/crm_mon
+printf '%s\n' '#!/bin/sh' '[ -z "$DSAU_START_WORKER" ] || sleep 2' 'exec /root/crm_mon "$@"' | install /dev/stdin /usr/sbin/slow
+mv /usr/sbin/slow /usr/sbin/crm_mon"#;
+
 #[test]
 #[ignore = "takes minutes; run with --ignored"]
 fn halt_without_force_leaves_packages_running() {
@@ -38,7 +43,10 @@ fn failure_is_shown_whole_and_ends_with_its_package() {
             &format!("cd /root; (sed s/new/again/ new.conf; echo SCRIPT_LOG_FILE {log}) >again.conf; {create}"),
         );
         lab.ok("n2", "touch /run/fail-again");
+        lab.ok("n2", SLOW_STATUS);
         refused(lab, "n1", "cmrunpkg -n n2 again", &log);
+        lab.wait("n2", "cmviewcl --history | grep -E ' start_failed +again '");
+        lab.ok("n2", "mv /root/crm_mon /usr/sbin/crm_mon");
         lab.wait("n3", &format!("cmviewcl 2>&1 | grep 'failed on n2: .*{log}'"));
 
         lab.ok("n2", "rm /run/fail-again");

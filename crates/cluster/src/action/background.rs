@@ -208,13 +208,25 @@ impl<'a> Start<'a> {
                 self.await_dependencies(package);
             }
             let result = agent();
+            // A start that a halt has cancelled has not failed. Pacemaker also halts a package whose start has failed, so this is decided
+            // before it learns the result.
+            let is_cancelled = result.is_err() && self.is_being_halted();
             // A halt that follows at once must be recorded after this start.
             let _lock = recorder.lock_package(&self.parameters.package);
-            self.finish(&result);
+            self.finish(&result, is_cancelled);
             drop(done);
-            recorder.started(&self.parameters.package, &before, super::reason(&result), fetch_history);
+            if !is_cancelled {
+                recorder.started(&self.parameters.package, &before, super::reason(&result), fetch_history);
+            }
             result
         })
+    }
+
+    fn is_being_halted(&self) -> bool {
+        let Parameters { package, node, .. } = self.parameters;
+        Engine::new(&LocalRunner)
+            .state()
+            .is_ok_and(|state| state.is_stopping(package, node))
     }
 
     fn await_previous_worker(&self) {
@@ -228,19 +240,18 @@ impl<'a> Start<'a> {
         }
     }
 
-    fn finish(&self, result: &Result<(), ActionFailure>) {
+    fn finish(&self, result: &Result<(), ActionFailure>, is_cancelled: bool) {
         let phase = std::mem::replace(&mut *self.phase(), Phase::Finished);
         match (phase, result) {
             (Phase::Background, Ok(())) => self.clear(),
             (Phase::Background, Err(refusal)) => {
                 let Parameters { package, node, .. } = self.parameters;
-                let engine = Engine::new(&LocalRunner);
                 // Pacemaker takes the package for started, so the failure has to be reported to it.
                 let _ = self.write(true, Some(refusal.why.clone()));
-                // A start that a halt has cancelled has not failed. If the report is lost, the next monitor repeats it.
-                if !engine.state().is_ok_and(|state| state.is_stopping(package, node)) {
+                // If the report is lost, the next monitor repeats it.
+                if !is_cancelled {
                     let _ = self.set(&attributes::failure_reason(package), Some(&refusal.why));
-                    let _ = engine.report_failure(&self.parameters.resource, node);
+                    let _ = Engine::new(&LocalRunner).report_failure(&self.parameters.resource, node);
                 }
             }
             _ => {

@@ -118,11 +118,6 @@ impl<'a> Recorder<'a> {
 
     /// Records the start of a package on this node, or why it has failed. `before`: the cluster when the start began.
     pub fn started(&self, package: &str, before: &Observation, failure: Option<&str>, fetch: Fetch) {
-        let stopping = |state: EngineState| state.is_stopping(package, self.node);
-        // A start that a halt has cancelled has not failed.
-        if failure.is_some() && Engine::new(&LocalRunner).state().is_ok_and(stopping) {
-            return;
-        }
         self.synchronize(fetch);
         if let Some(event) = self.facts(before, &self.events()).start(package, self.node, failure) {
             self.record(event);
