@@ -216,5 +216,9 @@ release() { "$PROJECT/tests/scenarios/release" "$1"; }
 install_version() {
     # The wizard takes this link as the sign of a version that knows routes.
     lab sh "$1" 'rm -f /opt/dsau/sbin/cflink' </dev/null
-    tar -c -C "$2" opt usr | lab sh "$1" 'tar -x -C / --keep-directory-symlink --no-overwrite-dir'
+    local extract='tar -x -C / --keep-directory-symlink --no-overwrite-dir'
+    (cd "$2" && find opt usr -type d | tar -c --no-recursion -T -) | lab sh "$1" "$extract"
+    # Each file is renamed into place. Pacemaker calls the agent meanwhile, and would block a package if that were half written.
+    (cd "$2" && find opt usr ! -type d | tar -c --transform 's/$/.new/S' -T -) |
+        lab sh "$1" "set -e; cd /; new=\$($extract -v); perl -le 'rename \$_, s/[.]new\$//r or die for split /\\n/, shift' \"\$new\""
 }
