@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::harness::{built, project, run};
 
@@ -20,18 +21,41 @@ fn files(root: &Path) -> Vec<String> {
     lines
 }
 
+fn make_install(root: &Path) {
+    run(Command::new("make")
+        .args(["-s", "install", "PROFILE=debug"])
+        .arg(format!("DESTDIR={}", root.display()))
+        .current_dir(project())
+        .env("CARGO_TARGET_DIR", built())
+        .env_remove("MAKEFLAGS"));
+}
+
+/// A running cluster calls the program during an upgrade.
+#[test]
+fn make_install_never_exposes_a_partial_program() {
+    testkit::needs!("root", "make");
+    let root = tempfile::tempdir().unwrap();
+    make_install(root.path());
+    let program = root.path().join("opt/dsau/bin/dsau");
+    let size = || std::fs::metadata(&program).map(|file| file.len()).ok();
+    let whole = size().unwrap();
+
+    std::thread::scope(|scope| {
+        let upgrade = scope.spawn(|| make_install(root.path()));
+        while !upgrade.is_finished() {
+            assert_eq!(size(), Some(whole));
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    });
+}
+
 #[test]
 fn setup_installs_what_make_install_does() {
     testkit::needs!("root", "make");
     let (made, set_up) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // cfservd lies beside it, as after `cargo install`.
     let program = &built().join("debug/dsau");
-    run(Command::new("make")
-        .args(["-s", "install", "PROFILE=debug"])
-        .arg(format!("DESTDIR={}", made.path().display()))
-        .current_dir(project())
-        .env("CARGO_TARGET_DIR", built())
-        .env_remove("MAKEFLAGS"));
+    make_install(made.path());
     let dsau = |words: &[&str]| {
         let mut command = Command::new(program);
         command.arg("setup").args(words).env("DSAU_ROOT", set_up.path());
