@@ -124,12 +124,6 @@ fn side_by_side<T: Send>(jobs: impl Iterator<Item = T> + Send, work: impl Fn(T) 
 impl Search {
     fn note(&self, history: &[Step], mut violations: Vec<Violation>) {
         self.histories.fetch_add(1, Ordering::Relaxed);
-        // No step makes a health check hang, but a busy machine can exceed its limit of a second. The laws do not allow for that.
-        let is_slow = |violation: &Violation| violation.details.contains("health check failed (timed out");
-        if violations.iter().any(is_slow) {
-            eprintln!("A health check has timed out; repeating: {}", step::format(history));
-            violations = replay(history, &mut String::new());
-        }
         violations.sort_by(|one, other| one.title.cmp(&other.title));
         violations.dedup_by(|later, first| later.title == first.title);
 
