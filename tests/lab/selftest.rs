@@ -1,5 +1,6 @@
 //! The lab itself.
 
+use std::fs::File;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -262,4 +263,25 @@ fn killed_lab_is_cleaned_up() {
     let next = Lab::up(1);
     assert_eq!(traces(&name), "");
     drop(next);
+}
+
+/// Until its holder is known, only the lock on its directory shows that a lab is in use.
+#[test]
+fn starting_lab_is_not_cleaned_up() {
+    let Some(other) = Lab::up(1) else { return };
+    let directory = Path::new("/run/dsau-lab").join(format!("{}-starting", other.name()));
+    let all_labs = File::open("/run").unwrap();
+    all_labs.lock().unwrap();
+    std::fs::create_dir(&directory).unwrap();
+    let starting = File::open(&directory).unwrap();
+    starting.lock().unwrap();
+    // This is how a holder looks that appears just after the check for its process.
+    std::fs::write(directory.join("holder"), "").unwrap();
+    all_labs.unlock().unwrap();
+
+    other.tool("down");
+    assert!(directory.exists());
+    starting.unlock().unwrap();
+    other.tool("down");
+    assert!(!directory.exists());
 }
