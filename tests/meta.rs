@@ -34,6 +34,7 @@ const MODULES: &[(&str, &[(&str, &[&str])])] = &[
             ("diag", &[]),
             ("sys", &[]),
             ("text", &[]),
+            ("version", &[]),
             ("log", &["diag", "sys"]),
             ("hosts", LOWEST),
             ("rcconf", LOWEST),
@@ -458,8 +459,7 @@ fn dependency_count_is_capped() {
 #[test]
 fn changelog_starts_with_the_package_version() {
     let log = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
-    let is_release = |line: &&str| line.starts_with("## ") && *line != "## Unreleased";
-    let head = log.lines().find(is_release).unwrap();
+    let head = log.lines().find(|line| line.starts_with("## ")).unwrap();
     assert!(head.contains(env!("CARGO_PKG_VERSION")), "{head}");
 }
 
@@ -467,17 +467,18 @@ fn changelog_starts_with_the_package_version() {
 #[test]
 fn released_roles_are_recorded() {
     let version = env!("CARGO_PKG_VERSION");
+    let log = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
+    if log.contains(&format!("## {version} (unreleased)")) {
+        return;
+    }
+
     let advice = "see 'Making a release' in CONTRIBUTING.md";
     let released = fs::read_to_string(root().join("crates/roles/released.txt")).unwrap();
     let has_version = released.lines().any(|line| line == format!("# dsau {version}"));
     assert!(has_version, "crates/roles/released.txt lacks {version}; {advice}");
-
-    let log = fs::read_to_string(root().join("CHANGELOG.md")).unwrap();
-    if !log.lines().any(|line| line == "## Unreleased") {
-        let missing = dsau::roles::unreleased(&root().join("share/roles"), version).unwrap();
-        let names = Vec::from_iter(missing.iter().map(|record| &record.name));
-        assert!(names.is_empty(), "crates/roles/released.txt lacks {names:?}; {advice}");
-    }
+    let missing = dsau::roles::unreleased(&root().join("share/roles"), version).unwrap();
+    let names = Vec::from_iter(missing.iter().map(|record| &record.name));
+    assert!(names.is_empty(), "crates/roles/released.txt lacks {names:?}; {advice}");
 }
 
 #[test]

@@ -188,6 +188,9 @@ exit 0
 %defattr(-,root,root,-)
 
 %changelog
+* Sat Jan 09 2027 The dsau developers - 0.9.0-1
+- One release on all machines, and one command to upgrade them. Read /usr/share/doc/dsau/CHANGELOG.md.
+
 * Fri Jan 08 2027 The dsau developers - 0.8.0-1
 - Hosts that need only ssh, more roles, arm64. Read /usr/share/doc/dsau/CHANGELOG.md.
 

@@ -12,3 +12,4 @@ pub mod sys;
 pub mod template;
 pub mod text;
 pub mod timeclass;
+pub mod version;
