@@ -28,10 +28,24 @@ pub struct Applied {
     pub cluster: String,
     /// The texts of the package files by package name.
     pub packages: BTreeMap<String, String>,
-    /// For TLS with the quorum server. Versions up to 0.4.0 do not know this field: they drop the certificate when they next change the
-    /// configuration, and then connect without TLS.
+    /// For TLS with the quorum server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,
+    /// The versions of dsau on the nodes when this was applied; see [`crate::upgrade`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: Sightings,
+}
+
+/// By the name of the node.
+pub type Sightings = BTreeMap<String, Sighting>;
+
+/// The version of dsau that a node was seen with. A later sighting is greater.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Sighting {
+    /// When that version was first seen, in seconds since 1970.
+    pub since: i64,
+    /// Empty if it is unknown.
+    pub version: String,
 }
 
 /// What the nodes need for TLS with the quorum server. The files are in base64.
@@ -85,6 +99,7 @@ impl Default for Applied {
             cluster: String::new(),
             packages: BTreeMap::new(),
             certificate: None,
+            versions: Sightings::new(),
         }
     }
 }

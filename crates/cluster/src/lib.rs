@@ -13,6 +13,7 @@
 //! | `local_node` | the name and the interfaces of this node |
 //! | `plan` | the configuration of Corosync and Pacemaker that follows from the files; no I/O |
 //! | `engine` | the running cluster, and its simulation for previews |
+//! | `upgrade` | the version of dsau on each node |
 //! | `obstacle`, `troubles` | why a package cannot run on a node, and what is wrong in the cluster; no I/O |
 //! | `package`, `unit` | running a package on this node |
 //! | `readiness`, `history` | warnings about the next failover, and past events |
@@ -45,6 +46,7 @@ pub mod readiness;
 pub mod status;
 pub mod troubles;
 mod unit;
+pub mod upgrade;
 
 use dsau_base::sys::Paths;
 use dsau_base::text::FileError;

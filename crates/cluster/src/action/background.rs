@@ -282,7 +282,7 @@ impl<'a> Start<'a> {
                     .nodes
                     .iter()
                     .filter(|node| node.online)
-                    .all(|node| state.attribute(&node.name, attributes::FEATURES).is_some())
+                    .all(|node| state.attribute(&node.name, attributes::JOINED).is_some())
             };
             let is_safe = !configuration.has_dependents(&package.name) || all_can_wait();
             if is_safe && view.has_waiting_work(&package.name, &disabled) {

@@ -213,7 +213,7 @@ pub enum ControlError {
     #[error("cannot move {what} from package {from} to package {to} in one change while both are running")]
     Handover { what: String, from: String, to: String },
     /// What this node knows of the others cannot be kept for the next start.
-    #[error("cannot save the list of halted nodes: {0}")]
+    #[error("cannot save what this node knows of the others: {0}")]
     Memory(std::io::Error),
     #[error("cannot check the readiness of this node: {0}")]
     Readiness(std::io::Error),

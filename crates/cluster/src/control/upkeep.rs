@@ -15,6 +15,7 @@ use crate::node::{HaltedNodes, Member, fetch_history, follow_quorum_server, once
 use crate::package::{guard_units, resources};
 use crate::plan::attributes;
 use crate::readiness::{ATTRIBUTE, Readiness};
+use crate::upgrade::Versions;
 use dsau_base::sys::Paths;
 
 /// Counts the votes of the nodes that may be running, remembers which are halted, and keeps the connection to the quorum server,
@@ -99,9 +100,16 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
 
     let connected = follow_quorum_server(paths);
     let here = this_node();
-    // This node sets the attribute `FEATURES` below, and Pacemaker erases it when the node leaves. So its absence means that this node
+    let mut saved = Ok(());
+    if let Some(mut versions) = Versions::of_applied(paths).ok().flatten() {
+        versions.observe(state);
+        publish_versions(engine, state, &here, &versions)?;
+        saved = versions.save(paths).map_err(ControlError::Memory);
+    }
+
+    // This node sets the attribute `JOINED` below, and Pacemaker erases it when the node leaves. So its absence means that this node
     // has just joined, or that a crash of pacemaker-attrd has erased all its attributes.
-    if state.attribute(&here, attributes::FEATURES).is_none() {
+    if state.attribute(&here, attributes::JOINED).is_none() {
         let unknown = formation::account(engine, state, &Absent::Awaited, paths);
         // The applied files list a node that Pacemaker does not know, so one of the two is out of date.
         if let Err(ControlError::Unaccounted(_)) = unknown {
@@ -114,11 +122,10 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         detach::note_join(engine, &here)?;
         restore_attributes(paths, engine, state, &here)?;
     }
-    // cmrunnode(8) has usually done this. No newer ban is lost, since none is permanent before this node has set `FEATURES`.
+    // cmrunnode(8) has usually done this. No newer ban is lost, since none is permanent before this node has set `JOINED`.
     let lifted = once_per_membership(paths, || engine.lift_bans(&here)).map_err(ControlError::from);
-    let level = attributes::FEATURE_LEVEL.to_string();
-    if lifted.is_ok() && state.attribute(&here, attributes::FEATURES) != Some(&level) {
-        engine.node_attribute(attributes::FEATURES, &here, Some(&level))?;
+    if lifted.is_ok() && state.attribute(&here, attributes::JOINED) != Some(attributes::JOINED_VALUE) {
+        engine.node_attribute(attributes::JOINED, &here, Some(attributes::JOINED_VALUE))?;
     }
 
     let reattached = detach::finish_join(engine, state, &here);
@@ -141,6 +148,16 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         .and(current)
         .and(reattached)
         .and(remembered)
+        .and(saved)
+}
+
+/// Publishes the versions of the nodes, with what the other nodes have published.
+fn publish_versions(engine: &Engine<'_>, state: &EngineState, here: &str, versions: &Versions) -> Result<(), EngineError> {
+    let table = versions.encode();
+    if state.attribute(here, attributes::VERSIONS) != Some(&table) {
+        engine.node_attribute(attributes::VERSIONS, here, Some(&table))?;
+    }
+    Ok(())
 }
 
 /// Sets the attributes again that only this node knows. After a join, Pacemaker's probes do that too, but none follows a crash.

@@ -8,12 +8,12 @@ use crate::plan::attributes;
 
 /// An older version would delete only the transient attribute, and so could not enable the package again.
 fn all_know_permanent_bans(state: &EngineState) -> bool {
-    let level = |node: &str| state.attribute(node, attributes::FEATURES)?.parse::<u32>().ok();
+    let level = |node: &str| state.attribute(node, attributes::JOINED)?.parse::<u32>().ok();
     state
         .nodes
         .iter()
         .filter(|node| node.online)
-        .all(|node| level(&node.name) >= Some(attributes::FEATURE_LEVEL))
+        .all(|node| level(&node.name) >= Some(2))
 }
 
 impl EngineState {
@@ -84,7 +84,7 @@ mod tests {
             for (node, level) in [("n1", "2"), ("n2", second)] {
                 state
                     .attributes
-                    .insert((node.into(), attributes::FEATURES.into()), level.into());
+                    .insert((node.into(), attributes::JOINED.into()), level.into());
             }
             assert_eq!(all_know_permanent_bans(&state), is_permanent, "{second}");
         }

@@ -1,10 +1,11 @@
 //! The names of the node attributes through which commands and agents share state. All but [`LEFT`] and [`disabled`] are only transient:
 //! they end with the node's membership.
 
-/// Set on nodes whose agents support starts in the background.
-pub const FEATURES: &str = "sg-features";
-/// The value of [`FEATURES`]. It is 1 up to version 0.7.0, which knows no permanent bans.
-pub const FEATURE_LEVEL: u32 = 2;
+/// Set to [`JOINED_VALUE`] once a node has completed its join. Nodes of other releases read it, so name and value never change.
+pub const JOINED: &str = "sg-features";
+pub const JOINED_VALUE: &str = "2";
+/// The versions of dsau on all nodes, as this node knows them.
+pub const VERSIONS: &str = "sg-versions";
 /// The generation of the applied configuration on this node. As a cluster option: that of the CIB.
 pub const GENERATION: &str = "sg-generation";
 /// A cluster option, and its set: a patch is about to be applied.

@@ -90,7 +90,7 @@ fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String
     let outdated_node = state
         .nodes
         .iter()
-        .find(|node| node.online && state.attribute(&node.name, attributes::FEATURES).is_none());
+        .find(|node| node.online && state.attribute(&node.name, attributes::JOINED).is_none());
     for package in packages {
         let is_unsettled = state
             .instances(package)

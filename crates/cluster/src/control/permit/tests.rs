@@ -61,7 +61,7 @@ fn healthy() -> Survey {
         pacemaker: true,
         ..NodeInfo::default()
     };
-    let features = |name: &str| ((name.into(), attributes::FEATURES.into()), "1".into());
+    let features = |name: &str| ((name.into(), attributes::JOINED.into()), "1".into());
     let state = EngineState {
         dc: Some("n1".into()),
         quorate: true,
