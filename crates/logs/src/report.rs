@@ -13,9 +13,6 @@ pub struct Report {
     pub text_logs: Vec<String>,
     /// Why something that is configured does not arrive.
     pub problems: Vec<String>,
-    /// The host reads drop-in files, and sends the fields of containers, user units and crashes. Up to version 0.5.0 it does neither.
-    #[serde(default)]
-    pub has_drop_ins_and_labels: bool,
 }
 
 impl Report {
@@ -29,7 +26,6 @@ impl Report {
         }
 
         Report {
-            has_drop_ins_and_labels: true,
             text_logs: text_logs
                 .into_iter()
                 .take(MAX_TEXT_LOGS)
@@ -42,16 +38,15 @@ impl Report {
     /// Any input is accepted; an invalid one is a problem.
     pub fn parse(json: &[u8]) -> Self {
         match serde_json::from_slice::<Report>(json) {
-            Ok(report) => Report {
-                has_drop_ins_and_labels: report.has_drop_ins_and_labels,
-                ..Report::new(report.text_logs, report.problems)
-            },
+            Ok(report) => Report::new(report.text_logs, report.problems),
             Err(_) => Report::new(Vec::new(), vec!["invalid status report".to_string()]),
         }
     }
 
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
+        // The last member is constant, but the stream never changes.
+        let json = serde_json::json!({"text_logs": self.text_logs, "problems": self.problems, "has_drop_ins_and_labels": true});
+        json.to_string().into_bytes()
     }
 }
 

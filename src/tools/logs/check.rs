@@ -92,9 +92,8 @@ pub(super) fn check(store: &Store, selection: &Selection, zone: &TimeZone, json:
             "HOST", "NEWEST ENTRY", "DELAY"
         ));
         for host in &hosts {
-            let status = match (&host.problems[..], &host.text_logs) {
-                ([], Some(_)) => "ok".to_string(),
-                ([], None) => "connected; its dsau is too old to report on text logs".to_string(),
+            let status = match &host.problems[..] {
+                [] => "ok".to_string(),
                 _ => host.summary().problems.join("; "),
             };
             let _ = out.line(format!(

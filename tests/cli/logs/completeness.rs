@@ -90,8 +90,8 @@ fn overview_names_stopped_and_missing_hosts() {
     assert!(page.contains("are not being collected") && !page.contains("secret"));
 }
 
-/// A script for a host of version 0.5.0 that reports these problems for as long as the file `up` exists.
-fn old_host(problems: &str) -> String {
+/// A script for a host that reports these problems for as long as the file `up` exists.
+fn reporting_host(problems: &str) -> String {
     format!(
         r#"printf 'CLOG_CLOCK=%s\nCLOG_REPORT=1\nMESSAGE=%s\n\n' "$(date +%s)" '{{"text_logs":[],"problems":[{problems}]}}'
         while [ -e "$DSAU_ROOT/up" ]; do sleep 0.1; done"#
@@ -120,7 +120,7 @@ fn each_kind_of_problem_alerts_once() {
         fs::read_to_string(server.path("alert")).unwrap()
     };
     server.write("up", "");
-    server.write("journal/127.0.0.2.command", &old_host(r#""/shop is empty""#));
+    server.write("journal/127.0.0.2.command", &reporting_host(r#""/shop is empty""#));
     let _clogd = server.start();
     let text = alert("is empty");
     assert!(
@@ -173,20 +173,6 @@ fn announced_reboot_delays_the_alert() {
     assert_eq!(server.run("cfshow --fleet --alert").0, 0);
     let text = fs::read_to_string(server.path("alert")).unwrap();
     assert!(text.contains("logs not collected: 127.0.0.3\n"), "{text}");
-}
-
-#[test]
-fn old_host_is_named_for_what_it_lacks() {
-    let server = LogServer::new(&["old"]);
-    server.write("up", "");
-    server.write("journal/old.command", &old_host(""));
-    let _clogd = server.start();
-    wait_for("the check to pass", || server.run("clog --check").0 == 0);
-    assert_eq!(server.run("clog -t shop").2, "");
-    assert!(server.run("clog CONTAINER_NAME=shop").2.contains("too old to mark"));
-    server.write("clog/.clog/site", r#"{"with_drop_ins":["old"]}"#);
-    assert!(server.run("clog -t shop").2.contains("too old for the text logs"));
-    assert_eq!(server.run("clog --check").0, 1);
 }
 
 #[test]

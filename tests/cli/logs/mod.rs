@@ -232,7 +232,6 @@ fn partly_vacuumed_journal_costs_one_login() {
     server.await_message("entry50");
     assert_eq!(fs::read_to_string(server.path("logins")).unwrap(), "\n");
     wait_for("the check to pass", || server.run("clog --check").0 == 0);
-    assert!(server.run("clog --check").1.contains("too old to report"));
 }
 
 /// The server is its own host, with the real source and an empty journal.

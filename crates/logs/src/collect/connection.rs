@@ -35,8 +35,6 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// `BACKLOG_BYTES` has been over for `BACKLOG_SETTLE_TIME`.
 const BACKLOG_BYTES: usize = 256 << 10;
 const BACKLOG_SETTLE_TIME: Duration = Duration::from_secs(10);
-/// How often the connection to a host with an old dsau is renewed. After an upgrade, only a new login starts the new program there.
-const OLD_HOST_RENEWAL: Duration = Duration::from_secs(900);
 /// Bytes of ssh's standard error that are kept.
 const MAX_MESSAGES: usize = 4096;
 
@@ -148,10 +146,9 @@ impl<'a> Connection<'a> {
 
         // Prepare the host's state for the new connection.
         let mut writer = Writer::open(&dir)?;
-        writer.state.heartbeat = true;
         writer.state.cursor.take_if(|cursor| !cursor::is_valid(cursor));
         if self.shared.store.is_reinstalled(&self.host.name, &writer.state) {
-            writer.state.start_over(&dir)?;
+            writer.state.start_over();
         }
         writer.state.endpoint = Some(self.host.endpoint());
         let was_connected = std::mem::take(&mut writer.state.connected);
@@ -202,9 +199,7 @@ impl<'a> Connection<'a> {
                 return Err(Interruption::Silent);
             }
 
-            let may_be_upgraded = ingest.writer.state.is_old_host() && start.elapsed() > OLD_HOST_RENEWAL;
-            let backlog_is_over = backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME;
-            if may_be_upgraded || backlog_is_over {
+            if backlog >= BACKLOG_BYTES && last_backlog.elapsed() > BACKLOG_SETTLE_TIME {
                 ingest.summarize_gaps()?;
                 return Ok(ingest.writer.commit()?);
             }

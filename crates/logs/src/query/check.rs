@@ -62,10 +62,6 @@ pub enum LogProblem {
     Expired(Date),
     #[error("no longer collected")]
     Unlisted,
-    #[error("its dsau is too old for the text logs in /etc/dsau/clog.d; upgrade it")]
-    DropInsIgnored,
-    #[error("its dsau is too old to mark core dumps, user units and containers")]
-    NoLabels,
 }
 
 impl LogProblem {
@@ -73,7 +69,6 @@ impl LogProblem {
     fn is_outage(&self) -> bool {
         match self {
             LogProblem::Reported(text) => stops_journal(text),
-            LogProblem::DropInsIgnored => false,
             _ => self.fault().is_some(),
         }
     }
@@ -81,16 +76,15 @@ impl LogProblem {
     /// For a problem that lasts until it is repaired, a word for its kind; `None` for the others, such as a past loss. A host that is
     /// down fails in several ways in turn, so those ways are all of one kind.
     fn fault(&self) -> Option<&str> {
-        use LogProblem::{Clock, Expired, Missing, NoLabels, Suppressed, TextLost};
+        use LogProblem::{Clock, Expired, Missing, Suppressed, TextLost};
         Some(match self {
             LogProblem::Server(ServerProblem::NotRunning) | LogProblem::Stalled => "collector",
             LogProblem::Server(_) | LogProblem::Unreadable(_) => "store",
             LogProblem::Interrupted(text) if text.contains(REFUSAL_HINT) => "login",
             LogProblem::Interrupted(_) | LogProblem::NotConnected | LogProblem::Unlisted => "connection",
             LogProblem::Behind(_) => "delay",
-            LogProblem::DropInsIgnored => "version",
             LogProblem::Reported(text) => text,
-            Clock(_) | Expired(_) | Missing(_) | NoLabels | Suppressed(_) | TextLost(_) => return None,
+            Clock(_) | Expired(_) | Missing(_) | Suppressed(_) | TextLost(_) => return None,
         })
     }
 }
@@ -110,7 +104,7 @@ pub struct HostStatus {
     /// Seconds by which collection is behind.
     pub delay: i64,
     pub connected: bool,
-    /// The text logs that the host follows; a long list is cut. `None` if the host has not reported them; version 0.3.0 never does.
+    /// The text logs that the host follows; a long list is cut. `None` if the host has not reported them.
     pub text_logs: Option<Vec<String>>,
     /// Losses are listed for a day.
     pub problems: Vec<LogProblem>,
@@ -122,8 +116,8 @@ pub struct HostSummary {
     pub host: String,
     pub ok: bool,
     pub connected: bool,
-    /// New entries arrive, whatever was lost before. Servers up to version 0.5.0 omit this field.
-    pub collected: Option<bool>,
+    /// New entries arrive, whatever was lost before.
+    pub collected: bool,
     pub newest: Option<String>,
     pub delay: i64,
     pub problems: Vec<String>,
@@ -139,7 +133,7 @@ impl HostStatus {
             host: self.name.clone(),
             ok: self.problems.is_empty(),
             connected: self.connected,
-            collected: Some(!self.problems.iter().any(LogProblem::is_outage)),
+            collected: !self.problems.iter().any(LogProblem::is_outage),
             newest: self.newest.map(|time| time.to_string()),
             delay: self.delay,
             problems: self
@@ -233,15 +227,6 @@ pub fn incomplete(store: &Store, scope: &Scope<'_>, now: Timestamp) -> Result<Ve
             host.problems.retain(|problem| !problem.is_outage());
         }
 
-        // The search selects by a field that the old dsau of this host does not send.
-        if scope.filter.needs_labels()
-            && listed.contains(name)
-            && let Ok(Some(state)) = State::load(&store.host_dir(name))
-            && state.is_old_host()
-        {
-            host.problems.push(LogProblem::NoLabels);
-        }
-
         // Expired days and a wrong clock matter only to a search by time.
         if let Some(earliest) = since.or(until) {
             if let Some(day) = expired
@@ -284,7 +269,7 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     } else if !state.connected && problems.is_empty() {
         let error = state.error.as_deref().map(dsau_base::log::clean);
         problems.push(error.map_or(LogProblem::NotConnected, LogProblem::Interrupted));
-    } else if state.heartbeat && State::confirmed(&dir).is_some_and(is_stale) {
+    } else if State::confirmed(&dir).is_some_and(is_stale) {
         problems.push(LogProblem::Stalled);
     }
 
@@ -296,9 +281,6 @@ fn status_since(store: &Store, name: &str, is_collecting: bool, since: i64, now:
     }
     if state.clock_offset.saturating_abs() > TOLERANCE {
         problems.push(LogProblem::Clock(state.clock_offset));
-    }
-    if state.is_old_host() && store.site().with_drop_ins.contains(name) {
-        problems.push(LogProblem::DropInsIgnored);
     }
 
     let recent = |gap: Option<Gap>| gap.filter(|gap| gap.noticed >= since);

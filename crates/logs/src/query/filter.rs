@@ -76,12 +76,6 @@ pub fn unit_pattern(unit: &str) -> Result<Regex, regex::Error> {
 }
 
 impl Filter {
-    /// Whether the filter selects by a field that hosts up to version 0.5.0 do not send.
-    pub(super) fn needs_labels(&self) -> bool {
-        let is_label = |(field, _): &(Field, String)| matches!(field, Field::Unit | Field::UserUnit | Field::Container);
-        !self.units.is_empty() || !self.user_units.is_empty() || self.fields.iter().any(is_label)
-    }
-
     /// The lines that can be the context of a match: those of any text and priority.
     pub(super) fn surroundings(&self) -> Filter {
         Filter {

@@ -222,7 +222,7 @@ impl Wizard<'_> {
         self.say(&format!(
             "{name} has been reinstalled. Its new logs follow the stored ones."
         ))?;
-        // Version 0.5 has not recorded the settings of the hosts that it added.
+        // A stored host without a machine ID has no record of its settings either.
         let files = state.report.unwrap_or_default().text_logs.join(", ");
         if old_id.is_none() && !files.is_empty() {
             self.say(&format!(

@@ -52,14 +52,11 @@ pub enum SetupError {
 pub enum HostError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
-    #[error("dsau is not installed, or is too old for log consolidation")]
+    #[error("dsau is not installed")]
     NotInstalled,
     /// The last message of `clog_host`.
     #[error("{0}")]
     Script(String),
-    /// The usage message of a `clog_host` that does not have the command.
-    #[error("{0}")]
-    UnknownCommand(String),
     /// The message of `clog_host` about a key whose type sshd refuses.
     #[error("{0}")]
     KeyType(String),

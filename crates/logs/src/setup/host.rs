@@ -101,7 +101,6 @@ pub(super) fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String
         0 => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         NOT_FOUND => Err(HostError::NotInstalled),
         KEY_TYPE_REFUSED => Err(HostError::KeyType(message)),
-        _ if message.starts_with("usage: clog_host") => Err(HostError::UnknownCommand(message)),
         _ => Err(HostError::Script(message)),
     }
 }

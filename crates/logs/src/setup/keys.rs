@@ -123,8 +123,7 @@ impl Wizard<'_> {
         result
     }
 
-    /// Revokes all keys of the server on the hosts. There is one call for each key, because hosts of version 0.3.0 take only one. A host
-    /// that fails is skipped for the remaining keys.
+    /// Revokes all keys of the server on the hosts. A host that fails is skipped for the remaining keys.
     pub(super) fn revoke_keys(&self, store: &Store, hosts: &[Host]) -> Result<Outputs, SetupError> {
         let mut outputs: Outputs = hosts.iter().map(|_| Ok(String::new())).collect();
         for name in store.key_names() {

@@ -197,17 +197,12 @@ impl Wizard<'_> {
 
         let hosts: Vec<_> = targets.iter().map(|(_, host)| host.clone()).collect();
         let outputs = self.on_hosts(&hosts, &args.iter().map(String::as_str).collect::<Vec<_>>());
-        let results = targets.iter().zip(outputs).map(|((name, _), output)| match output {
-            Ok(output) => {
-                let machine = roster.machine(name);
-                logs.apply_to(&mut machine.text_logs);
-                logs.remove_from(&mut machine.pending_logs);
-                Ok(host::warnings_in(&output).collect())
-            }
-            Err(HostError::UnknownCommand(_)) => Err(HostError::Script(
-                "dsau is too old to set up text logs from the server".to_string(),
-            )),
-            Err(error) => Err(error),
+        let results = targets.iter().zip(outputs).map(|((name, _), output)| {
+            let output = output?;
+            let machine = roster.machine(name);
+            logs.apply_to(&mut machine.text_logs);
+            logs.remove_from(&mut machine.pending_logs);
+            Ok(host::warnings_in(&output).collect())
         });
         results.collect()
     }

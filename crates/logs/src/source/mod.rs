@@ -10,9 +10,7 @@
 //! | namespaces | their cursors, as a JSON object on standard input | entries with `CLOG_NAMESPACE` and their own cursors |
 //! | [`Report`] | | entries without a cursor: the greeting, and one after each change |
 //!
-//! Versions can be mixed. A server of version 0.3.0 sends nothing on standard input, so it gets no namespaces. It saves the combined
-//! cursor without looking into it, so it still collects text logs, and the cluster package `clog` can move between old and new servers. A
-//! host of version 0.3.0 ignores the standard input.
+//! This stream never changes, so logs are collected between different releases.
 
 mod journal;
 mod journald;
@@ -91,11 +89,8 @@ struct Source<'a, W: Write> {
     cursor: String,
     /// How far the spool has been sent. This is the second part of the combined cursor.
     position: Option<Position>,
-    /// Whether lines of the spool may be sent yet. A server of version 0.3.0 expects the first entry of a connection to be the journal's
-    /// entry at its saved cursor. So for such a server the spool waits until an entry of the main journal has been sent.
-    may_send_text: bool,
-    /// The server's saved cursor for each namespace. `None`: the server is of a version that does not know namespaces.
-    requested: Option<BTreeMap<String, String>>,
+    /// The server's saved cursor for each namespace.
+    requested: BTreeMap<String, String>,
     namespaces: BTreeMap<String, Namespace>,
     spool: spool::Reader,
     /// The lines that have been read from the spool and not sent yet.
@@ -113,7 +108,7 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
 
     let mut request = Vec::new();
     input.take(MAX_REQUEST).read_to_end(&mut request)?;
-    let requested: Option<BTreeMap<String, String>> = serde_json::from_slice(&request).ok();
+    let requested = serde_json::from_slice(&request).unwrap_or_default();
     let (cursor, position) = split(if cursor == "start" { NO_ENTRY } else { cursor });
     let position = position.and_then(Position::parse);
     let mut source = Source {
@@ -122,7 +117,6 @@ pub fn serve(paths: &Paths, cursor: &str, input: impl Read, output: impl Write +
         main: Journal::follow(paths, None, (cursor != NO_ENTRY).then_some(cursor))?,
         cursor: cursor.to_string(),
         position,
-        may_send_text: requested.is_some(),
         requested,
         namespaces: BTreeMap::new(),
         spool: spool::Reader::new(&paths.at(spool::DIR), position),
@@ -197,8 +191,6 @@ impl<W: Write + AsFd> Source<'_, W> {
         } = Journals::inspect(self.paths);
         self.namespaces.retain(|name, _| namespaces.contains(name));
         for name in namespaces {
-            // A server that does not know namespaces gets none.
-            let Some(requested) = &self.requested else { break };
             let known = self.namespaces.get(&name);
             let has_failed = known.is_some_and(|known| known.journal.as_ref().is_none_or(|journal| journal.has_ended));
             if has_failed {
@@ -208,7 +200,10 @@ impl<W: Write + AsFd> Source<'_, W> {
             // else at the server's cursor.
             if known.is_none_or(|known| has_failed && known.started.elapsed() > RETRY_DELAY) {
                 let sent = known.and_then(|known| known.sent.clone());
-                let cursor = sent.as_ref().or(requested.get(&name)).filter(|cursor| is_valid(cursor));
+                let cursor = sent
+                    .as_ref()
+                    .or(self.requested.get(&name))
+                    .filter(|cursor| is_valid(cursor));
                 let journal = Journal::follow(self.paths, Some(&name), cursor.map(String::as_str)).ok();
                 let started = Instant::now();
                 self.namespaces.insert(name, Namespace { journal, started, sent });
@@ -262,10 +257,7 @@ impl<W: Write + AsFd> Source<'_, W> {
             .enumerate()
             .filter_map(|(index, namespace)| Some((first_time(namespace.journal.as_mut()?)?, Origin::Namespace(index))))
             .min();
-        let spool = match self.lines.front() {
-            Some(line) if self.may_send_text => Some((line.time, Origin::Spool)),
-            _ => None,
-        };
+        let spool = self.lines.front().map(|line| (line.time, Origin::Spool));
         [main, namespace, spool].into_iter().flatten().min()
     }
 
@@ -283,7 +275,6 @@ impl<W: Write + AsFd> Source<'_, W> {
                 Some((_, Origin::MainJournal)) => {
                     if let Some(item) = self.main.items.pop_front() {
                         self.cursor = item.cursor;
-                        self.may_send_text = true;
                         self.send("", &item.fields)?;
                     }
                 }

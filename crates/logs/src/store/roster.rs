@@ -1,7 +1,7 @@
 //! The roster: the host list of clogd, together with what is known about each machine. A host is *listed* while clogd collects from it.
 //! Only the roster decides which stored host a name or a machine is, so that one machine has one directory.
 //!
-//! What the host list cannot hold, because earlier versions must read it, is in `.clog/machines`. That also covers removed hosts: one
+//! What the host list cannot hold is in `.clog/machines`. That also covers removed hosts: one
 //! that returns continues where it stopped, under any name.
 
 use std::cell::RefCell;

@@ -1,6 +1,6 @@
 //! The hosts and groups of csync. `.clog/site` has a copy for readers without root.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};
 
@@ -20,8 +20,6 @@ pub struct Site {
     pub hosts: Vec<SiteHost>,
     /// The members of each group, or why the master cannot tell them.
     pub groups: BTreeMap<String, Result<Vec<String>, String>>,
-    /// The hosts whose golden files include a drop-in of clog_tail, by their names in the store.
-    pub with_drop_ins: BTreeSet<String>,
 }
 
 /// The master or a client.

@@ -24,10 +24,6 @@ pub const OWN_LOG: &str = "";
 /// Part of [`State::error`] if the host has refused the login.
 pub(crate) const REFUSAL_HINT: &str = "AllowUsers and AllowGroups of its sshd must admit clog";
 
-/// The file with a copy of [`State::namespaces`]. A server of version 0.3.0 drops that field when it saves the state, and the copy brings
-/// it back.
-const NAMESPACES: &str = ".namespaces";
-
 /// A place in a log. Offsets count uncompressed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
@@ -63,10 +59,7 @@ pub struct State {
     /// Seconds by which the host's clock was ahead at the last login.
     pub clock_offset: i64,
     pub connected: bool,
-    /// Whether the collector calls [`State::touch`] while it is connected and idle. Collectors up to version 0.5.0 do not, so an old
-    /// state file does not show that such a collector hangs.
-    pub heartbeat: bool,
-    /// [`HostEntry::endpoint`](super::HostEntry::endpoint) of the last connection. Version 0.3.0 records none.
+    /// [`HostEntry::endpoint`](super::HostEntry::endpoint) of the last connection.
     pub endpoint: Option<String>,
     /// Why the host is not being collected.
     pub error: Option<String>,
@@ -76,7 +69,6 @@ pub struct State {
     pub suppressed: Option<Gap>,
     /// The latest losses of text lines: when each was noticed, in seconds since the epoch, and the host's message.
     pub text_losses: Vec<(i64, String)>,
-    /// `None`: the host has version 0.3.0, which sends none.
     pub report: Option<Report>,
 }
 
@@ -85,22 +77,10 @@ impl State {
     pub fn load(dir: &Path) -> Result<Option<State>, Error> {
         let path = dir.join("state");
         let bytes = optional(read_record(&path)).map_err(Error::io("read", &path))?;
-        let mut state: Option<State> = bytes
+        bytes
             .map(|bytes| serde_json::from_slice(&bytes))
             .transpose()
-            .map_err(|source| Error::State { path, source })?;
-        if let Some(state) = state.as_mut().filter(|state| state.namespaces.is_empty()) {
-            let copy = read_record(&dir.join(NAMESPACES)).unwrap_or_default();
-            state.namespaces = serde_json::from_slice(&copy).unwrap_or_default();
-        }
-        Ok(state)
-    }
-
-    /// Whether the host has reported as versions 0.4 and 0.5 do.
-    pub(crate) fn is_old_host(&self) -> bool {
-        self.report
-            .as_ref()
-            .is_some_and(|report| !report.has_drop_ins_and_labels)
+            .map_err(|source| Error::State { path, source })
     }
 
     /// Confirms that the saved state still holds. If this stops, readers know that the collector hangs or cannot write.
@@ -117,15 +97,10 @@ impl State {
     }
 
     /// Forgets how far the host has been read, for one that was installed anew. Its stored logs stay.
-    pub(crate) fn start_over(&mut self, dir: &Path) -> Result<(), Error> {
+    pub(crate) fn start_over(&mut self) {
         self.cursor = None;
         self.newest = None;
         self.namespaces.clear();
-
-        let copy = dir.join(NAMESPACES);
-        optional(fs::remove_file(&copy))
-            .map(drop)
-            .map_err(Error::io("remove", &copy))
     }
 
     /// Replaces the state file. The directory is not synced, so a crash may bring the previous state back. That state is consistent too,
@@ -139,12 +114,7 @@ impl State {
             file.sync_data()?;
             // Readers compare the file's time with this host's clock. So it is set here, because a file server would use its own clock.
             file.set_modified(SystemTime::now())?;
-            fs::rename(&new, &path)?;
-            if self.namespaces.is_empty() {
-                return Ok(());
-            }
-            fs::write(&new, serde_json::to_vec(&self.namespaces)?)?;
-            fs::rename(&new, dir.join(NAMESPACES))
+            fs::rename(&new, &path)
         };
         save().map_err(Error::io("write", &path))
     }

@@ -151,15 +151,9 @@ impl Collector {
 }
 
 fn logs_of(summary: &HostSummary, is_planned: bool) -> HostLogs {
-    let collected = summary.collected.unwrap_or(summary.connected);
-    let mut faults = summary.faults.clone();
-    // A cluster member with version 0.5.0 reports no faults, so the usual one is assumed.
-    if !collected && faults.is_empty() {
-        faults.push("connection".into());
-    }
     HostLogs {
-        collected,
-        faults,
+        collected: summary.collected,
+        faults: summary.faults.clone(),
         problems: summary.problems.clone(),
         is_planned,
     }
@@ -183,7 +177,7 @@ fn read_store(paths: &Paths) -> Result<Answer, dsau_logs::Error> {
 fn rebooting(store: &Store, hosts: &[HostSummary]) -> HashSet<String> {
     let stopped: HashSet<&String> = hosts
         .iter()
-        .filter(|host| host.collected == Some(false))
+        .filter(|host| !host.collected)
         .map(|host| &host.host)
         .collect();
     if stopped.is_empty() {
