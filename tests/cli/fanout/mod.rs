@@ -5,6 +5,7 @@ mod ccp;
 mod cexec;
 mod chosts;
 mod csshsetup;
+mod master;
 mod pause;
 mod pipelines;
 mod spellings;

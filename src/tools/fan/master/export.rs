@@ -24,10 +24,7 @@ pub type GroupTable = BTreeMap<String, Result<Vec<String>, String>>;
 
 #[derive(Deserialize)]
 struct Site {
-    /// Versions up to 0.6.0 lack it.
-    site_groups: Option<GroupTable>,
-    /// Versions up to 0.7.0 lack it.
-    #[serde(default)]
+    site_groups: GroupTable,
     site_logins: LoginTable,
 }
 
@@ -49,9 +46,7 @@ fn fetch<T: serde::de::DeserializeOwned>(master: &Host) -> Result<T, Fail> {
         if error.is_eof() {
             return Fail::new(Exit::Unreachable, format!("lost the connection to {master}"));
         }
-        unreadable()
-            .because(error)
-            .hint("install the same version of dsau on both machines")
+        unreadable().because(error)
     })
 }
 
@@ -69,6 +64,5 @@ pub fn logins(master: &Host) -> Option<LoginTable> {
 pub fn groups(master: &Host) -> Result<GroupTable, Fail> {
     let site = fetch::<Site>(master)?;
     remote::write_copy(&Paths::from_env(), master, &site.site_logins);
-    site.site_groups
-        .ok_or_else(|| Fail::new(Exit::Failed, format!("dsau on {master} is too old to tell its groups")))
+    Ok(site.site_groups)
 }

@@ -18,6 +18,7 @@ use crate::tools::fan::{password_keeper, password_prompt};
 use dsau_base::diag::{Exit, Fail, harmless, relay_line};
 use dsau_base::hosts::Host;
 use dsau_base::sys::{child, session};
+use dsau_base::version::{Release, VERSION};
 use dsau_fanout::ssh::{self, Ssh};
 
 const MARK: &str = "dsau-master-login";
@@ -31,6 +32,8 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(5);
 
 const SSH_FAILED: i32 = 255;
 const NOT_INSTALLED: i32 = 127;
+/// `EX_PROTOCOL` of sysexits.h(3head).
+const OTHER_RELEASE: i32 = 76;
 
 /// The standard input of the tool. Several threads may write to it.
 #[derive(Clone)]
@@ -121,7 +124,9 @@ impl Login {
                 }
             }
             Some(NOT_INSTALLED) => not_started.hint("dsau is not installed there"),
-            _ if said("unexpected argument") => not_started.hint("its dsau is too old for --master; upgrade it"),
+            Some(OTHER_RELEASE) => not_started.because(format!(
+                "this machine has dsau {VERSION}; install the master's release here, or log in to the master"
+            )),
             _ if said("must have a tty") => {
                 not_started.hint("turn off requiretty for your account in sudoers(5) there")
             }
@@ -158,7 +163,8 @@ pub fn has_process(master: &Host, host: &str, pid: u32) -> bool {
 
 fn ssh_command(master: &Host, tool: &str, arguments: &[OsString], has_terminal: bool) -> Command {
     let asking = if has_terminal { "-S" } else { "-n" };
-    let mut words = [tool, MARK, asking].map(str::as_bytes).to_vec();
+    let release = Release::ours().to_string();
+    let mut words = [tool, MARK, asking, &release].map(str::as_bytes).to_vec();
     words.extend(arguments.iter().map(|word| word.as_encoded_bytes()));
     let script = ssh::without_comments(include_str!("start.sh"));
     login_command(master, &ssh::multiline_script(&script, &words), has_terminal)

@@ -1,8 +1,8 @@
 # shellcheck shell=sh
 # Starts a tool on the master as root. $1: the tool, $2: a mark, $3: -S if sudo may ask for a password, and otherwise -n.
-# The arguments of the tool follow, encoded for printf %b.
-tool=$1 mark=$2 asking=$3
-shift 3
+# $4: the release of dsau that the master must have. The arguments of the tool follow, encoded for printf %b.
+tool=$1 mark=$2 asking=$3 release=$4
+shift 4
 for word; do
     word=$(printf %b. "$word")
     set -- "$@" "${word%.}"
@@ -11,6 +11,11 @@ done
 
 program=${DSAU_ROOT-}/opt/dsau/sbin/$tool
 [ -x "$program" ] || { echo "$program: not found" >&2; exit 127; }
+version=$("$program" --version </dev/null) || exit 1
+case ${version##* } in
+"$release".*) ;;
+*) echo "the master has dsau ${version##* }" >&2; exit 76 ;;
+esac
 # Newer versions of sudo compare directories too, so cfrun gets the path that 'sudo cfrun' has.
 # shellcheck disable=SC3013
 if [ "$tool" = cfrun ] && [ /usr/sbin/cfrun -ef "$program" ]; then

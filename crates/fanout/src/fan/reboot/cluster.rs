@@ -1,4 +1,4 @@
-//! A cluster as one node sees it, from `cmviewcl -f line` and `cmhaltnode -t -f`. Nodes of earlier releases print these forms too.
+//! A cluster as one node sees it, from `cmviewcl -f line` and `cmhaltnode -t -f`. Nodes of any release print these forms.
 //!
 //! No lock keeps a second node from being taken out. Each decision looks at the nodes instead, so there is no lock that could be left
 //! behind, or expire too early.

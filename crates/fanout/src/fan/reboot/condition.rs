@@ -60,8 +60,6 @@ pub struct Condition {
     pub(super) drains: BTreeMap<String, bool>,
     /// The services stay drained until somebody runs `cfagent --undrain`.
     pub(super) is_held: bool,
-    /// The agent of the host is too old to check the services of its policy.
-    pub has_old_agent: bool,
     pub(super) cluster: Option<Cluster>,
     pub(super) is_quorum_server: bool,
 }
@@ -109,7 +107,6 @@ impl Condition {
                     condition.drains.insert(value, key != "in-service");
                     condition.is_held |= key == "held";
                 }
-                "old-agent" => condition.has_old_agent = true,
                 "quorum-server" => condition.is_quorum_server = true,
                 "node" => condition.cluster = Some(Cluster::of_node(value)),
                 "status" => condition.cluster.as_mut()?.read_status(&value),

@@ -8,7 +8,6 @@ read -r boot_id </proc/sys/kernel/random/boot_id || exit 1
 say() { printf 'dsau-reboot %s\n' "$*"; }
 say_each() { while IFS= read -r line; do say "$1" "$line"; done; }
 has_systemd() { [ -d /run/systemd/system ]; }
-has_option() { "$1" --help 2>&1 | grep -q -e "$2"; }
 has_policy() { [ -x /opt/dsau/sbin/cfagent ] && [ -e /var/opt/dsau/cfengine/inputs/cfagent.conf ]; }
 is_running() { [ ! -s "$1/status" ] && read -r pid <"$1/pid" && kill -s 0 "$pid"; } 2>/dev/null
 
@@ -110,7 +109,6 @@ unfinished_work() {
 }
 
 policy_services() {
-    has_option /opt/dsau/sbin/cfagent --health || { say old-agent; return; }
     output=$(/opt/dsau/sbin/cfagent --health 2>&1) ||
         { printf '%s\n' "$output" | grep '^service ' || echo "'cfagent --health' fails"; } | say_each unhealthy
     printf '%s\n' "$output" | sed -n 's/^in service: //p' | say_each in-service
@@ -220,11 +218,7 @@ kill_task() {
 }
 
 # halt_node RUN. Without --stay-out, an upgrade that restarts cmcluster.service would start the node.
-halt_node() {
-    stay_out=
-    ! has_option cmhaltnode --stay-out || stay_out=--stay-out
-    task "$1-halt-$$" "cd / && cmhaltnode -f $stay_out"
-}
+halt_node() { task "$1-halt-$$" 'cd / && cmhaltnode -f --stay-out'; }
 
 # start_node RUN
 start_node() { task "$1-start-$$" 'cd / && cmrunnode'; }
@@ -249,5 +243,5 @@ reboot_from() {
 clean_up() {
     rm -rf "${TASKS:?}/$1"-*
     rmdir "$TASKS" 2>/dev/null
-    ! has_policy || ! has_option /opt/dsau/sbin/cfagent --facts || /opt/dsau/sbin/cfagent --facts
+    ! has_policy || /opt/dsau/sbin/cfagent --facts
 }

@@ -85,7 +85,7 @@ pub struct Baseline {
     /// The active units of all types.
     pub running_services: Vec<String>,
     pub mounts: Vec<String>,
-    /// Those of `mounts` that must not become read-only. Records up to version 0.7.0 have none.
+    /// Those of `mounts` that must not become read-only.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub writable_mounts: Vec<String>,
     /// The host had not finished booting when the baseline was taken, so the turn does not wait for the next boot to finish.

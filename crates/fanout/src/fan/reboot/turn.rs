@@ -441,7 +441,7 @@ impl<M: Machine> Turn<'_, M> {
             if condition.cluster.is_some_and(|cluster| cluster.is_node_running()) {
                 return Ok(Ok(()));
             }
-            // A node of an earlier release joins by itself at its boot. That may make this join fail, so a failure is only retried.
+            // A start that is under way, such as that of the boot, may make this join fail. So a failure is only retried.
             turn.attempt(Action::Join)
         })?;
         self.progress.is_halted = false;

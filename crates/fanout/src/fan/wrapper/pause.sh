@@ -10,10 +10,7 @@ begin_pause() {
         return 1
     fi
     said=$("$agent" --pause="$pause_reason" --label="$pause_reason" 2>&1 </dev/null) && return
-    case $said in
-    *"unexpected argument '--label'"*) echo 'dsau: the command was not run: dsau on this host is too old for --pause' >&2 ;;
-    *) printf '%s\n' "$said" 'dsau: the command was not run' >&2 ;;
-    esac
+    printf '%s\n' "$said" 'dsau: the command was not run' >&2
     return 1
 }
 

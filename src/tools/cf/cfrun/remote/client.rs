@@ -10,7 +10,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
-use super::message::{Message, Streams, VERSION};
+use super::message::{Message, Streams};
 use crate::tools::cf::cfrun::interrupt;
 use crate::tools::fan::master::{Input, Login, has_process};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
@@ -59,12 +59,8 @@ impl RemoteCall<'_> {
         let master = self.master;
         let arguments = [&["--server".into()], self.arguments].concat();
         let mut login = Login::start(master, "cfrun", &arguments)?;
-        if !matches!(
-            Message::read(&mut login.output),
-            Ok(Message::Ready { version: VERSION })
-        ) {
-            return Err(Fail::new(Exit::Failed, format!("cannot understand cfrun on {master}"))
-                .hint("install the same version of dsau on both machines"));
+        if !matches!(Message::read(&mut login.output), Ok(Message::Ready)) {
+            return Err(Fail::new(Exit::Failed, format!("cannot understand cfrun on {master}")));
         }
 
         let input = login.input.clone();

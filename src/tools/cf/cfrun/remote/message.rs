@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use dsau_master::push::Offer;
 
-pub const VERSION: u32 = 1;
 /// The most bytes of a message. The largest is the offer, which has about 250 for each file of the site.
 const MAX_LENGTH: u64 = 256 << 20;
 
@@ -33,9 +32,7 @@ pub struct Streams {
 #[serde(rename_all = "snake_case")]
 pub enum Message {
     // From the relay.
-    Ready {
-        version: u32,
-    },
+    Ready,
     Started {
         host: String,
         pid: u32,
@@ -74,7 +71,7 @@ pub enum Message {
     Unavailable(String),
     Answer(bool),
 
-    /// A message of a later version, which is ignored.
+    /// An invalid message, which is ignored.
     #[serde(skip)]
     Unknown,
 }

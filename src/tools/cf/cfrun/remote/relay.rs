@@ -22,7 +22,7 @@ use nix::sys::termios::{SetArg, cfmakeraw, tcgetattr, tcsetattr};
 use nix::unistd::Pid;
 
 use super::job;
-use super::message::{Message, Streams, VERSION};
+use super::message::{Message, Streams};
 use super::transcript::Transcript;
 use dsau_base::diag::{Exit, Fail};
 use dsau_base::hosts::kernel_host_name;
@@ -45,7 +45,7 @@ fn run(arguments: &[OsString]) -> io::Result<()> {
     // Unlike an ignored signal, a handler is not passed on to the job.
     signal_hook::flag::register(signal_hook::consts::SIGHUP, Arc::default())?;
     let outbox = Outbox::open();
-    outbox.send(&Message::Ready { version: VERSION });
+    outbox.send(&Message::Ready);
     let Message::Start {
         streams,
         keeps_transcript,

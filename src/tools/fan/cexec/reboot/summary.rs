@@ -28,14 +28,13 @@ pub(super) fn reason_to_skip(ending: &Ending) -> Option<&str> {
     }
 }
 
-/// Warns of hosts that are unhealthy before their turn, or whose dsau is too old to check its services. Both concern only the default
-/// checks of health, so there is no warning if the user has given a check instead.
+/// Warns of hosts that are unhealthy before their turn. That concerns only the default checks of health, so there is no warning if the
+/// user has given a check instead.
 pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
     if settings.health.is_some() {
         return;
     }
 
-    let mut with_old_agent = Vec::new();
     for &index in plan.batches.iter().flatten() {
         let host = &entries[index].host;
         let Some(condition) = entries[index].condition() else {
@@ -44,16 +43,6 @@ pub(super) fn warn(entries: &[Entry], plan: &Plan, settings: &Settings) {
         for problem in &condition.unhealthy {
             stderr_line(&format!("cexec: warning: {} is not healthy now: {problem}", host.name));
         }
-        if condition.has_old_agent {
-            with_old_agent.push(host);
-        }
-    }
-
-    if !with_old_agent.is_empty() {
-        stderr_line(&format!(
-            "cexec: warning: the dsau of {} is too old to check the services of its policy",
-            hosts::fold(with_old_agent)
-        ));
     }
 }
 
