@@ -38,14 +38,6 @@ impl Configuration {
         self.packages.iter().find(|package| *package.name == name)
     }
 
-    /// Whether another package needs this one to be up.
-    pub fn has_dependents(&self, name: &str) -> bool {
-        self.packages
-            .iter()
-            .flat_map(|package| &package.dependencies)
-            .any(|need| need.up && *need.package == name)
-    }
-
     /// Parses the applied files. They had no errors when they were applied, but a later version may check more.
     pub fn read(applied: &Applied) -> Result<Configuration, Vec<Problem>> {
         Self::read_named(applied, &FileNames::default())

@@ -71,7 +71,7 @@ pub fn send_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fail
 }
 
 /// Locks the record of past alerts on each node, in the order of the cluster file. Returns the merged record and the locked nodes, or
-/// `None` if another node is still delivering. A node with an older version takes no part.
+/// `None` if another node is still delivering.
 fn lock(nodes: &ClusterNodes) -> Option<(Alerted, Vec<&Member>)> {
     let mut merged = Alerted::default();
     let mut holders = Vec::new();

@@ -118,12 +118,10 @@ fn failing_node(site: &Site, running: &Packages<'_>, package: &PackageConfig) ->
         }
     }
 
-    // Have the node check the disks of the package. An older version does not know this request.
+    // Have the node check the disks of the package.
     let action = NodeRequest::Storage { package: name.clone() };
-    match owner.tell_all(&Request::Package { action }) {
-        Err(error) if error.is_unknown_request() => {}
-        Err(MemberError::Refused { why, .. }) => faults.push(why),
-        _ => {}
+    if let Err(MemberError::Refused { why, .. }) = owner.tell_all(&Request::Package { action }) {
+        faults.push(why);
     }
     for fault in &faults {
         super::warner(&TOOL)(&format!("package {name} will fail on {node}: {fault}"));

@@ -186,6 +186,11 @@ fn state(site: &Site, options: &Options, selection: &Selection, events: &[&Event
     if options.source.is_none() {
         print_reasons(&Summary::of(&status, &details, &troubles), options.format);
     }
+    // With the name of the program before it, this would stop `cexec --reboot` in the middle of the upgrade.
+    if let Some(mixed) = &details.mixed {
+        stderr_line(&format!("note: {mixed}"));
+        stderr_line(&format!("  hint: {}", mixed.hint()));
+    }
 
     Ok(if lines {
         status::lines(&status, selection, &details, &troubles)

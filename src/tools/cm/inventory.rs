@@ -150,7 +150,6 @@ fn ask<T: DeserializeOwned + Send>(
                 answers.insert(name.clone(), answer);
             }
             Ok(None) => {}
-            Err(error) if error.is_unknown_request() => {}
             Err(error) => {
                 let what = format!("cannot compare the files of the nodes: {error}");
                 troubles.push(Trouble::new(what, "look for a hanging disk there").of_node(name));

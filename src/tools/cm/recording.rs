@@ -41,7 +41,7 @@ struct Recording {
 
 impl Recording {
     fn tell(&self, command: Command) {
-        // Errors are ignored: older versions refuse the request, and a command must not fail because of its history.
+        // Errors are ignored: a command must not fail because of its history.
         drop(self.nodes.ask_all(&Request::Record { command }));
     }
 

@@ -19,6 +19,7 @@ use dsau_cluster::plan::fence_query_time;
 use dsau_cluster::readiness::{self, Reports};
 use dsau_cluster::status::{self, ClusterStatus, Configured, Details, NodeReport};
 use dsau_cluster::troubles::{self, Trouble};
+use dsau_cluster::upgrade::Versions;
 
 /// What cmviewcl(8) shows.
 pub(super) struct View {
@@ -52,16 +53,22 @@ impl View {
 
     /// The state now. Details take a login on each node.
     pub fn of(site: &Site, detailed: bool) -> Result<View, Fail> {
-        match site.find_running() {
-            Ok((member, state)) => Ok(View::running(site, &member, state, detailed)?),
+        let mut versions = Versions::load(&site.paths, &site.applied, &site.cluster.nodes);
+        let mut view = match site.find_running() {
+            Ok((member, state)) => {
+                versions.observe(&state);
+                View::running(site, &member, state, detailed)?
+            }
             Err(nodes) => {
-                let mut view = View::halted(site, &nodes);
+                let mut view = View::halted(site, &nodes, &mut versions);
                 if detailed {
                     view.details = status::details(&site.cluster, &site.packages, None, &reports(site, &nodes));
                 }
-                Ok(view)
+                view
             }
-        }
+        };
+        view.details.mixed = versions.mixed();
+        Ok(view)
     }
 
     fn running(site: &Site, member: &Member, state: EngineState, detailed: bool) -> Result<View, ControlError> {
@@ -185,12 +192,13 @@ impl View {
     }
 
     /// The view when the cluster runs on none of the nodes that answer. Packages may still run there *detached*, without the cluster.
-    fn halted(site: &Site, nodes: &ClusterNodes) -> View {
+    fn halted(site: &Site, nodes: &ClusterNodes, versions: &mut Versions) -> View {
         let mut status = status::halted(&configured(site));
         let mut answered = Vec::new();
         for (member, info) in nodes.members.iter().zip(probe::probe(nodes)) {
             let Ok(info) = info else { continue };
             answered.push(member.name.clone());
+            versions.note(&member.name, &info.version);
             for package in control::detached_packages(&info) {
                 status.mark_detached(package, &info.hostname);
             }
@@ -276,12 +284,9 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
     ask_daemons(&nodes, &mut reports);
     if let Some(member) = nodes.member(target)
         && can_check(&reports, target)
+        && let Reply::Readiness(check) = member.ask(&check_request(site))?
     {
-        match member.ask(&check_request(site)) {
-            Ok(Reply::Readiness(check)) => reports.entry(member.name.clone()).or_default().check = Some(*check),
-            Err(error) if !error.is_unknown_request() => return Err(error.into()),
-            _ => {}
-        }
+        reports.entry(member.name.clone()).or_default().check = Some(*check);
     }
 
     Ok([
@@ -292,7 +297,7 @@ pub(super) fn check_target(site: &Site, engine: &Engine<'_>, target: &str) -> Re
 }
 
 /// Runs a readiness check on each node whose published report is out of date, as in the first seconds after a change. Returns a warning
-/// for each node that cannot run the check; a version without such checks causes none. What a check finds goes into `published`.
+/// for each node that cannot run the check. What a check finds goes into `published`.
 fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: &mut Reports) -> Vec<Trouble> {
     let unchecked: Vec<_> = site
         .readiness(state, published)
@@ -318,7 +323,7 @@ fn check_now(site: &Site, nodes: &ClusterNodes, state: &EngineState, published: 
     for (member, reply) in nodes.members.iter().zip(nodes.for_each(check)) {
         match reply {
             Ok(Some(Reply::Readiness(check))) => published.entry(member.name.clone()).or_default().check = Some(*check),
-            Err(error) if !error.is_unknown_request() => {
+            Err(error) => {
                 troubles.push(Trouble::new(error.to_string(), "run 'cmcheckconf'").of_node(&member.name));
             }
             _ => {}

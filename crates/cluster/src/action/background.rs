@@ -275,17 +275,7 @@ impl<'a> Start<'a> {
                 state: &state,
             };
 
-            // A node with an older version, which lacks the attribute `FEATURES`, does not wait for a start in the background, and would
-            // start a dependent too early. So a package with dependents goes to the background only if no such node is online.
-            let all_can_wait = || {
-                state
-                    .nodes
-                    .iter()
-                    .filter(|node| node.online)
-                    .all(|node| state.attribute(&node.name, attributes::JOINED).is_some())
-            };
-            let is_safe = !configuration.has_dependents(&package.name) || all_can_wait();
-            if is_safe && view.has_waiting_work(&package.name, &disabled) {
+            if view.has_waiting_work(&package.name, &disabled) {
                 self.continue_in_background();
             }
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use crate::engine::EngineError;
 use crate::files::Problem;
 use crate::node::MemberError;
+use crate::upgrade::Mixed;
 use dsau_base::diag::{Exit, Fail};
 
 /// Why a command failed.
@@ -29,6 +30,8 @@ pub enum ControlError {
     NoWitnesses(String),
     #[error("cannot change the configuration: too few configured nodes answer to be sure that it is current")]
     MayBeOutdated,
+    #[error("cannot change the configuration while {0}")]
+    Mixed(Mixed),
     #[error("node {0} belongs to another cluster")]
     Foreign(String),
     /// With the old timeout, the other nodes would take over the packages of this node before it gives them up.
@@ -245,6 +248,7 @@ impl ControlError {
     pub fn hint(&self) -> Option<String> {
         match self {
             ControlError::Member(error) => error.hint(),
+            ControlError::Mixed(mixed) => Some(mixed.hint()),
             ControlError::NotEligible { why, .. } => Some(why.clone()),
             ControlError::StartFailed { node, log, .. } => {
                 let log = log.as_ref()?.display();

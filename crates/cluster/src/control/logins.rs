@@ -6,7 +6,6 @@
 //! node that is out of date can mislead nobody. After the logins have worked, a changed host key is never accepted.
 
 use std::collections::BTreeMap;
-use std::process::Stdio;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -21,7 +20,7 @@ use crate::node::readiness::now;
 use crate::node::root_keys::{has_keys, host, is_running, known_nodes, note_nodes, root_trust};
 use crate::node::{Member, MemberError, lock_file, root_ssh};
 use crate::package::keeper;
-use dsau_base::sys::{Paths, lock, replace, session};
+use dsau_base::sys::{Paths, lock, replace};
 use dsau_fanout::ssh::Cause;
 
 /// The action of cmserviced(8) that runs [`catch_up`].
@@ -85,15 +84,12 @@ fn running_others<'a>(cluster: &'a ClusterConfig, state: &EngineState, here: &st
     cluster.nodes.iter().filter(is_other).collect()
 }
 
-/// Starts [`catch_up`] in a process of its own if a node is due, because Pacemaker waits for the caller.
+/// Starts [`catch_up`] if a node is due.
 pub(crate) fn start_if_due(paths: &Paths, cluster: &ClusterConfig, state: &EngineState, here: &str) {
     let progress = Progress::read(paths);
     let others = running_others(cluster, state, here);
     if others.iter().any(|node| progress.is_due(&node.name, now())) {
-        let mut command = keeper::program(ACTION);
-        session::new_session(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
-        // The next round tries again.
-        let _ = command.spawn();
+        keeper::start_detached(ACTION);
     }
 }
 

@@ -19,6 +19,7 @@
 //! | `configure` | checking and applying a configuration |
 //! | `scenario` | assumed changes, for cmeval(8) |
 //! | `logins` | root's ssh logins with nodes that have come or gone meanwhile |
+//! | `halted_versions` | upgrades of halted nodes |
 //! | `upkeep` | the periodic work of each running node |
 
 pub mod change;
@@ -26,6 +27,7 @@ pub mod configure;
 mod disks;
 pub mod distribution;
 mod error;
+pub mod halted_versions;
 pub mod logins;
 mod membership;
 mod packages;

@@ -4,9 +4,9 @@ use std::io;
 
 use super::distribution::current;
 use super::error::ControlError;
-use super::logins;
 use super::membership::absent::Absent;
 use super::membership::{detach, formation};
+use super::{halted_versions, logins};
 use crate::configuration::Configuration;
 use crate::engine::{Engine, EngineError, EngineState, LocalRunner};
 use crate::history::Recorder;
@@ -105,6 +105,7 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         versions.observe(state);
         publish_versions(engine, state, &here, &versions)?;
         saved = versions.save(paths).map_err(ControlError::Memory);
+        halted_versions::start_if_due(paths, &versions, state);
     }
 
     // This node sets the attribute `JOINED` below, and Pacemaker erases it when the node leaves. So its absence means that this node
@@ -122,9 +123,9 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
         detach::note_join(engine, &here)?;
         restore_attributes(paths, engine, state, &here)?;
     }
-    // cmrunnode(8) has usually done this. No newer ban is lost, since none is permanent before this node has set `JOINED`.
+    // cmrunnode(8) has usually done this. A ban that was set since the join remains as a transient attribute.
     let lifted = once_per_membership(paths, || engine.lift_bans(&here)).map_err(ControlError::from);
-    if lifted.is_ok() && state.attribute(&here, attributes::JOINED) != Some(attributes::JOINED_VALUE) {
+    if lifted.is_ok() && state.attribute(&here, attributes::JOINED).is_none() {
         engine.node_attribute(attributes::JOINED, &here, Some(attributes::JOINED_VALUE))?;
     }
 
@@ -152,7 +153,12 @@ fn maintain(paths: &Paths, engine: &Engine<'_>, state: &EngineState, is_halting:
 }
 
 /// Publishes the versions of the nodes, with what the other nodes have published.
-fn publish_versions(engine: &Engine<'_>, state: &EngineState, here: &str, versions: &Versions) -> Result<(), EngineError> {
+fn publish_versions(
+    engine: &Engine<'_>,
+    state: &EngineState,
+    here: &str,
+    versions: &Versions,
+) -> Result<(), EngineError> {
     let table = versions.encode();
     if state.attribute(here, attributes::VERSIONS) != Some(&table) {
         engine.node_attribute(attributes::VERSIONS, here, Some(&table))?;

@@ -6,16 +6,6 @@
 use super::{Engine, EngineError, EngineState, EngineTool};
 use crate::plan::attributes;
 
-/// An older version would delete only the transient attribute, and so could not enable the package again.
-fn all_know_permanent_bans(state: &EngineState) -> bool {
-    let level = |node: &str| state.attribute(node, attributes::JOINED)?.parse::<u32>().ok();
-    state
-        .nodes
-        .iter()
-        .filter(|node| node.online)
-        .all(|node| level(&node.name) >= Some(2))
-}
-
 impl EngineState {
     /// Whether a package is disabled on a node.
     pub fn is_banned(&self, package: &str, node: &str) -> bool {
@@ -40,10 +30,7 @@ impl Engine<'_> {
 
     /// Lets a ban outlast the crash of a daemon.
     pub(crate) fn secure_ban(&self, package: &str, node: &str) -> Result<(), EngineError> {
-        if all_know_permanent_bans(&self.state()?) {
-            self.permanent_attribute(&attributes::disabled(package), node, Some("1"))?;
-        }
-        Ok(())
+        self.permanent_attribute(&attributes::disabled(package), node, Some("1"))
     }
 
     /// Halts the instance of a package that runs on several nodes, and keeps it down there.
@@ -67,26 +54,5 @@ impl Engine<'_> {
         let prefix = attributes::disabled("");
         let xpath = format!("/cib/configuration/nodes/node[@uname='{node}']//nvpair[starts-with(@name,'{prefix}')]");
         self.delete(EngineTool::Cibadmin, &["--delete-all", "--force", "--xpath", &xpath])
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::engine::parse;
-
-    #[test]
-    fn ban_is_permanent_only_if_every_running_node_can_lift_it() {
-        for (second, is_permanent) in [("2", true), ("3", true), ("1", false)] {
-            let xml = "<pacemaker-result><nodes><node name='n1' online='true'/><node name='n2' online='true'/>\
-                       <node name='n3' online='false'/></nodes></pacemaker-result>";
-            let mut state = parse(xml).unwrap();
-            for (node, level) in [("n1", "2"), ("n2", second)] {
-                state
-                    .attributes
-                    .insert((node.into(), attributes::JOINED.into()), level.into());
-            }
-            assert_eq!(all_know_permanent_bans(&state), is_permanent, "{second}");
-        }
     }
 }

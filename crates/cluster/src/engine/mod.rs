@@ -119,7 +119,7 @@ impl<'a> Engine<'a> {
         Ok(!root.contains("admin_epoch=\"0\""))
     }
 
-    /// Whether [`Self::mark_formed`] was called, or version 0.3.0 has made the CIB.
+    /// Whether [`Self::mark_formed`] was called, or the CIB has no generation, and so is from before such marks.
     pub fn is_formed(&self) -> Result<bool, EngineError> {
         let options = || self.tool(EngineTool::Cibadmin, &["--query", "--scope", "crm_config"], "");
         Ok(self.has_admin_epoch()? || !options()?.contains(attributes::GENERATION))
@@ -269,7 +269,7 @@ impl<'a> Engine<'a> {
         }
     }
 
-    /// The generation of the files from which the CIB was made. Version 0.3.0 does not record it.
+    /// The generation of the files from which the CIB was made. A cluster that has run through upgrades may have none.
     pub fn generation(&self) -> Option<u64> {
         let args = ["--name", attributes::GENERATION, "--query", "--quiet"];
         self.tool(EngineTool::CrmAttribute, &args, "").ok()?.trim().parse().ok()

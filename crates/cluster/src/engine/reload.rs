@@ -6,7 +6,7 @@ use super::{Engine, EngineError, EngineState, EngineTool, package_of};
 use crate::plan::xml::Element;
 
 impl Engine<'_> {
-    /// See [`EngineState::unreloadable`]. Pacemaker 2.0 knows only the action `reload`, which the agent of dsau 0.3.0 lacks.
+    /// See [`EngineState::unreloadable`]. Pacemaker 2.0 knows only the action `reload`, and only if the agent offered it at the start.
     pub(super) fn unreloadable(&self, state: &EngineState) -> Result<BTreeSet<String>, EngineError> {
         if !state.version.starts_with("2.0.") {
             return Ok(BTreeSet::new());

@@ -51,7 +51,7 @@ use std::collections::BTreeMap;
 
 use bstr::ByteSlice;
 
-use super::model::{ClusterConfig, Inert, PackageConfig, Pos};
+use super::model::{Inert, Pos};
 use dsau_base::text::did_you_mean;
 use keywords::{CLUSTER, Keyword, OTHER_NAMES, PACKAGE};
 use line::{Entry, problem};
@@ -287,18 +287,6 @@ fn look_up(entry: &mut Entry, table: &'static [Keyword]) -> Result<&'static Keyw
 /// Returns `found`, the group that a line such as CAPACITY_VALUE belongs to. Without one, the line `before` is reported as missing.
 fn needs<T>(found: Option<T>, entry: &Entry, before: &str) -> Result<T, Problem> {
     found.ok_or_else(|| problem(&entry.pos, format!("{} must follow a {before}", entry.keyword)))
-}
-
-/// The first thing in a configuration that versions without modular packages cannot read, and its place.
-pub fn newer_syntax<'a>(cluster: &'a ClusterConfig, packages: &'a [PackageConfig]) -> Option<(String, &'a Pos)> {
-    let modular = packages
-        .iter()
-        .find(|package| package.is_modular())
-        .map(|package| (format!("the modular package {}", package.name), &package.name.pos));
-    let is_new =
-        |inert: &&Inert| inert.keyword.starts_with("GENERIC_RESOURCE_") || inert.keyword.starts_with("CONFIGURED_IO_");
-    let keyword = cluster.inert.iter().find(is_new);
-    modular.or(keyword.map(|inert| (inert.keyword.to_string(), &inert.value.pos)))
 }
 
 /// The beginning of a file, where missing keywords are reported.

@@ -12,7 +12,7 @@ use crate::engine::{Engine, EngineError, EngineState, LocalRunner, Simulation, S
 use dsau_base::sys::Paths;
 use dsau_base::sys::session::{self, ProcessId};
 
-/// What a command tells the history of a node. Version 0.3.0 knows only `Begin`, and refuses the others as unknown requests.
+/// What a command tells the history of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Command {

@@ -1,5 +1,4 @@
-//! The events of the history. The names of the fields are part of the file format and of the protocol between nodes. Version 0.3.0
-//! refuses a history with a kind that it does not know, and drops unknown fields from the events that it passes on.
+//! The events of the history. The names of the fields are part of the file format and of the protocol between nodes.
 
 use std::fmt;
 
@@ -38,8 +37,8 @@ pub enum EventKind {
     Ready,
 }
 
-/// The kinds that earlier versions do not know, and for which they would refuse the whole history. So an event of such a kind is
-/// stored in the disguise of a command, with a cause such as `restarted: WHY`, and with the node and the package as its targets.
+/// The kinds of events that are stored and published in the disguise of a command, with a cause such as `restarted: WHY`, and with the
+/// node and the package as its targets.
 /// [`Event::stored`] puts the disguise on, and [`Event::restored`] takes it off.
 const NOTICES: [EventKind; 3] = [EventKind::Restarted, EventKind::NotReady, EventKind::Ready];
 

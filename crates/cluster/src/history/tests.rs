@@ -362,14 +362,13 @@ fn unseen_node_has_not_failed() {
 }
 
 #[test]
-fn begin_keeps_the_form_of_0_3_0() {
+fn commands_keep_their_form() {
     let old = r#"{"line":"cmhaltpkg web","user":"ann@n2","targets":["web"]}"#;
     let command: Command = serde_json::from_str(old).unwrap();
     assert!(matches!(command, Command::Begin { .. }));
     assert_eq!(serde_json::to_string(&command).unwrap(), old);
     for command in [Command::End { succeeded: true }, Command::Copy { events: Vec::new() }] {
         let json = serde_json::to_string(&command).unwrap();
-        assert!(!json.contains("line"), "0.3.0 would record it as another command");
         assert_eq!(serde_json::from_str::<Command>(&json).unwrap(), command);
     }
 }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use super::config::StagedConfig;
-use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NOT_UNDERSTOOD, NodeInfo, Reply, Request, VERSION};
+use super::protocol::{HALTED_MEANWHILE, MAX_LINE, MemberEvent, NodeInfo, Reply, Request, VERSION};
 use super::readiness;
 use super::remote::{Remote, root_ssh};
 use super::{boot_units, certificate, daemon_health, daemons, fencing, lock_device, programs, roles, root_keys};
@@ -78,7 +78,9 @@ impl NodeAgent {
             let reply = match serde_json::from_slice(&line) {
                 Ok(request) => self.answer(&request),
                 Err(error) => Reply::Failed {
-                    why: format!("{NOT_UNDERSTOOD} here ({error}); do all nodes have the same version of dsau?"),
+                    why: format!(
+                        "the request is not understood here ({error}); do all nodes have the same version of dsau?"
+                    ),
                 },
             };
             let mut reply = serde_json::to_vec(&reply).map_err(io::Error::other)?;
@@ -361,6 +363,8 @@ impl NodeAgent {
         roles::apply(&self.paths, None, "");
         History::new(&self.paths).retire();
         Alerted::remove(&self.paths);
+        // If the file stays, the sightings of a later cluster prevail over it.
+        let _ = fs::remove_file(crate::upgrade::path(&self.paths));
 
         // Pacemaker's own copies have the passwords of fence devices.
         for directory in ["/var/lib/pacemaker/cib", "/var/lib/pacemaker/pengine"] {
@@ -400,7 +404,7 @@ impl NodeAgent {
     fn probe(&self) -> NodeInfo {
         NodeInfo {
             protocol: VERSION,
-            version: env!("CARGO_PKG_VERSION").to_string(),
+            version: dsau_base::version::VERSION.to_string(),
             hostname: this_node(),
             clock: clock::seconds(),
             skew: 0,

@@ -1,6 +1,6 @@
 //! Why a node did not do what it was asked.
 
-use super::protocol::RefusalKind;
+use super::protocol::HALTED_MEANWHILE;
 use dsau_fanout::ssh::SshFailure;
 
 /// Why a node did not do what it was asked.
@@ -43,7 +43,6 @@ pub enum MemberError {
     Refused {
         /// The node.
         node: String,
-        kind: RefusalKind,
         /// Its words.
         why: String,
     },
@@ -53,8 +52,7 @@ impl MemberError {
     /// A refusal that the command has found itself.
     pub fn refused(node: &str, why: String) -> MemberError {
         let node = node.to_string();
-        let kind = RefusalKind::Other;
-        MemberError::Refused { node, kind, why }
+        MemberError::Refused { node, why }
     }
 
     /// The node.
@@ -73,14 +71,9 @@ impl MemberError {
         matches!(self, MemberError::Unreachable { .. } | MemberError::Silent { .. })
     }
 
-    /// Whether the node has an older version that does not know the request.
-    pub fn is_unknown_request(&self) -> bool {
-        matches!(self, MemberError::Refused { kind, .. } if *kind == RefusalKind::UnknownRequest)
-    }
-
     /// Whether the node has refused to start again, because another command has halted it.
     pub fn is_halted_meanwhile(&self) -> bool {
-        matches!(self, MemberError::Refused { kind, .. } if *kind == RefusalKind::HaltedMeanwhile)
+        matches!(self, MemberError::Refused { why, .. } if why == HALTED_MEANWHILE)
     }
 
     /// What an administrator can do about it.

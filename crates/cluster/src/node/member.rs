@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::NodeAgent;
 use super::error::MemberError;
-use super::protocol::{RefusalKind, Reply, Request};
+use super::protocol::{Reply, Request};
 use super::remote::Remote;
 use crate::engine::{EngineError, EngineTool, Runner, ToolOutput};
 use dsau_base::sys::Paths;
@@ -59,11 +59,7 @@ impl Member {
             Session::Remote(remote) => remote.ask(&self.name, request)?,
         };
         match reply {
-            Reply::Failed { why } => Err(MemberError::Refused {
-                node: self.name.clone(),
-                kind: RefusalKind::decode(&why),
-                why,
-            }),
+            Reply::Failed { why } => Err(MemberError::refused(&self.name, why)),
             reply => Ok(reply),
         }
     }

@@ -1,4 +1,7 @@
 //! The messages between cm commands and node agents: one JSON object a line, a reply for each request.
+//!
+//! During an upgrade, the nodes run two releases. So the messages never change with which a command views, halts, starts and moves
+//! packages and nodes, or removes a node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,37 +20,14 @@ use crate::plan::{Detached, FenceTimes};
 use crate::readiness::Check;
 use dsau_fanout::fan::trust::peers::PeerKeys;
 
-/// Grows when an older agent would misunderstand a request.
-pub const VERSION: u32 = 1;
+/// Releases before 0.9 refuse to change the configuration while a node has another number than 1 here.
+pub(super) const VERSION: u32 = 2;
 
 /// The longest line in bytes: the configuration of the largest cluster several times over.
 pub const MAX_LINE: u64 = 64 << 20;
 
-/// Why an agent refuses a [`Request::Start`].
+/// Why an agent refuses a [`Request::Start`]. Commands act on this text.
 pub(super) const HALTED_MEANWHILE: &str = "another command has halted it during the start";
-/// How the refusal of an unknown request begins.
-pub(super) const NOT_UNDERSTOOD: &str = "the request is not understood";
-
-/// The refusals on which a command acts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusalKind {
-    /// The node has an older version.
-    UnknownRequest,
-    /// Another command has halted the node during its start.
-    HaltedMeanwhile,
-    Other,
-}
-
-impl RefusalKind {
-    /// A [`Reply::Failed`] has only a text, so these two texts are part of the protocol.
-    pub(super) fn decode(why: &str) -> RefusalKind {
-        match why {
-            HALTED_MEANWHILE => RefusalKind::HaltedMeanwhile,
-            _ if why.starts_with(NOT_UNDERSTOOD) => RefusalKind::UnknownRequest,
-            _ => RefusalKind::Other,
-        }
-    }
-}
 
 /// What an agent is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -320,7 +300,7 @@ pub struct NodeInfo {
     pub applied: Option<String>,
     /// The key of the cluster's communication, if there is one.
     pub auth_key: Option<Vec<u8>>,
-    /// Its corosync.conf. Versions up to 0.7.0 do not send it.
+    /// Its corosync.conf.
     #[serde(default)]
     pub corosync_conf: Option<String>,
     /// Corosync runs.
@@ -342,24 +322,5 @@ impl NodeInfo {
     /// Whether it runs Pacemaker or a package.
     pub fn is_active(&self) -> bool {
         self.pacemaker || !self.packages.is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn refusals_of_released_agents_are_decoded() {
-        for (why, kind) in [
-            ("the request is not understood here (x)", RefusalKind::UnknownRequest),
-            (
-                "another command has halted it during the start",
-                RefusalKind::HaltedMeanwhile,
-            ),
-            ("another command is changing the configuration", RefusalKind::Other),
-        ] {
-            assert_eq!(RefusalKind::decode(why), kind);
-        }
     }
 }

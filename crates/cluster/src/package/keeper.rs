@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, poll};
@@ -41,6 +41,13 @@ pub(crate) fn program(role: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0(super::PROGRAM).arg(role).current_dir("/");
     command
+}
+
+/// Starts [`program`] and does not wait for it, because Pacemaker waits for the caller. If that fails, a later round tries again.
+pub(crate) fn start_detached(role: &str) {
+    let mut command = program(role);
+    session::new_session(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()));
+    let _ = command.spawn();
 }
 
 /// Makes `keeper` run the program and arguments of `service`, without an environment.

@@ -144,7 +144,7 @@ pub fn running_services(paths: &Paths) -> BTreeMap<String, Vec<ServiceState>> {
 fn send(paths: &Paths, package: &str, request: &Request, timeout: Option<Duration>) -> Result<(), ServiceError> {
     parameters::check_name(package).map_err(|why| ServiceError::Name(package.to_string(), why))?;
     match ask(&StateDir::new(paths, package).socket(), request, timeout) {
-        Ok(Reply::Refused { why, .. }) => Err(ServiceError::Refused(why)),
+        Ok(Reply::Refused { why }) => Err(ServiceError::Refused(why)),
         Ok(_) => Ok(()),
         Err(error) => Err(ServiceError::NotUp(package.to_string(), error)),
     }

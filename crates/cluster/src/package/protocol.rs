@@ -87,9 +87,6 @@ pub enum Reply {
     Refused {
         /// Why.
         why: String,
-        /// The supervisor has an older version. [`ask`] decodes this from the error of its parser.
-        #[serde(skip)]
-        is_unknown_request: bool,
     },
     /// The services, by name.
     Services {
@@ -100,10 +97,7 @@ pub enum Reply {
 
 impl Reply {
     pub fn refused(why: String) -> Reply {
-        Reply::Refused {
-            why,
-            is_unknown_request: false,
-        }
+        Reply::Refused { why }
     }
 }
 
@@ -138,15 +132,7 @@ pub fn ask(socket: &Path, request: &Request, timeout: Option<Duration>) -> io::R
     stream.set_read_timeout(timeout)?;
     stream.set_write_timeout(timeout)?;
     write_line(&mut stream, request)?;
-    let mut reply = read_line(&stream)?;
-    if let Reply::Refused {
-        why,
-        is_unknown_request,
-    } = &mut reply
-    {
-        *is_unknown_request = why.contains("unknown variant");
-    }
-    Ok(reply)
+    read_line(&stream)
 }
 
 /// Sends a request or an answer.

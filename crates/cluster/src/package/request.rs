@@ -10,7 +10,7 @@ use super::protocol::Request;
 use super::running::{Running, Selection};
 use super::state::{SELECTION, StateDir};
 use super::validate::{self, ValidationError};
-use super::{ServiceError, inspect, send, settings, storage};
+use super::{ServiceError, send, settings, storage};
 use crate::files;
 use crate::local_node::this_node;
 use crate::model::PackageConfig;
@@ -19,18 +19,10 @@ use dsau_base::sys::{Paths, wait};
 /// How long [`NodeRequest::AwaitChange`] waits. It is less than the time limit of the request.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// A request to the node agent. The agent of a version without modular packages understands none of them.
-///
-/// The requests that do nothing show whether the agent is recent enough for a feature.
+/// A request to the node agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 pub enum NodeRequest {
-    /// Do nothing.
-    Version,
-    /// Do nothing. Versions without health checks do not understand it.
-    HealthChecks,
-    /// Do nothing. Versions without validate_cmd and without TLS for the quorum server do not understand it.
-    Features,
     /// Check that the state of a unit shows whether its application is running.
     Watchable {
         /// The text of the package file.
@@ -52,13 +44,6 @@ pub enum NodeRequest {
     },
     /// Check that a modular package can run here, and call its scripts with `validate`.
     Validate {
-        /// The text of its file.
-        file: String,
-        /// The name of this node in the cluster.
-        node: String,
-    },
-    /// Check that a package's devices and programs exist. Only versions up to 0.4.0 send it.
-    Inspect {
         /// The text of its file.
         file: String,
         /// The name of this node in the cluster.
@@ -100,9 +85,6 @@ pub enum RequestError {
     /// The recorded reason why it could not be changed.
     #[error("{0}")]
     ChangeFailed(String),
-    /// What this node lacks.
-    #[error("{0}")]
-    NotReady(String),
     /// A file system cannot be used.
     #[error("{0}")]
     Storage(String),
@@ -123,7 +105,6 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
     let running = |config: &PackageConfig| Running::load(&StateDir::new(paths, &config.name));
     let read = |file: &String| files::read_package("", file.as_bytes()).map_err(|_| RequestError::Unreadable);
     match request {
-        NodeRequest::Version | NodeRequest::HealthChecks | NodeRequest::Features => {}
         NodeRequest::Watchable { file, unit } => validate::check_watchable(paths, &read(file)?.config, unit)?,
         NodeRequest::Storage { package } => {
             let state = StateDir::new(paths, &applied(package)?.name);
@@ -136,12 +117,6 @@ pub fn answer(paths: &Paths, request: &NodeRequest) -> Result<(), RequestError> 
             send(paths, package, &request, Some(super::START_TIMEOUT))?;
         }
         NodeRequest::Validate { file, node } => validate::validate(paths, &read(file)?.config, node)?,
-        NodeRequest::Inspect { file, node } => {
-            let problems = inspect(paths, &read(file)?.config, node, &[].into()).problems;
-            if !problems.is_empty() {
-                return Err(RequestError::NotReady(problems.join("; ")));
-            }
-        }
         NodeRequest::AwaitChange { package } => {
             let config = applied(package)?;
             let wanted = files::module_environment(&config);

@@ -141,11 +141,11 @@ pub fn save_positions(paths: &Paths, mount: &PackageMount, text: &str) -> io::Re
     let text = text.to_string();
     let socket = StateDir::new(paths, &mount.package).socket();
     match ask(&socket, &Request::SaveLogPositions { point, text }, Some(TIMEOUT))? {
-        Reply::Refused {
-            is_unknown_request: true,
-            ..
-        } => Err(io::Error::other("an earlier version of dsau has started the package")),
-        Reply::Refused { why, .. } => Err(io::Error::other(why)),
+        // The supervisor of a package outlives an upgrade.
+        Reply::Refused { why } if why.contains("unknown variant") => {
+            Err(io::Error::other("an earlier version of dsau has started the package"))
+        }
+        Reply::Refused { why } => Err(io::Error::other(why)),
         _ => Ok(()),
     }
 }

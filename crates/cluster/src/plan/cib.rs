@@ -210,7 +210,7 @@ fn no_probes_on_halted_nodes() -> Element {
         expression.set("attribute", attribute).set("operation", operation)
     };
     // A halted node has `LEFT`, and lacks `HALTED_NODES`, which ends with its membership. A running node can match for some
-    // seconds too, because an older version does not delete `LEFT` when it starts the node. So the score is -1, which neither stops
+    // seconds too, because `LEFT` is deleted only after the node has joined. So the score is -1, which neither stops
     // a resource nor admits one.
     let rule = Element::with_id("rule", format!("{id}-rule"))
         .set("score", -1)

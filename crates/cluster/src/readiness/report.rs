@@ -11,7 +11,7 @@ use crate::package::Inspection;
 
 pub(crate) const ATTRIBUTE: &str = "sg-readiness";
 
-/// By node. Versions up to 0.4.0 publish none.
+/// By node.
 pub type Reports = BTreeMap<String, Report>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,6 +59,8 @@ pub struct Details {
     pub nodes: BTreeMap<String, NodeDetail>,
     /// By package.
     pub packages: BTreeMap<String, PackageDetail>,
+    /// Set during an upgrade. That degrades nothing, because a rolling upgrade waits for `summary=ok` before each node.
+    pub mixed: Option<crate::upgrade::Mixed>,
 }
 
 /// More on a node.
@@ -181,6 +183,7 @@ pub fn details(
         )
     };
     Details {
+        mixed: None,
         quorum: None,
         tolerated_failures: None,
         nodes: cluster.nodes.iter().map(node).collect(),

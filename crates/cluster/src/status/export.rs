@@ -85,6 +85,7 @@ pub fn json(
         "ok": summary.is_ok(),
         "quorate": details.quorum.is_some_and(|quorum| quorum.quorate),
         "tolerated_failures": details.tolerated_failures,
+        "outdated_nodes": details.mixed.as_ref().map_or_default(|mixed| mixed.outdated()),
         "nodes": nodes(cluster, selection).into_iter().map(node).collect::<Value>(),
         "packages": packages(cluster, selection).into_iter().map(package).collect::<Value>(),
         "warnings": summary.warnings().map(reason).collect::<Value>(),

@@ -14,7 +14,7 @@ use dsau_agent::cluster::{ANSWER_STANDBY, ASK_OWNER, AWAIT_HEALTH};
 use dsau_base::diag::{Exit, Fail, Out, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_cluster::action::{Checks, record_restart};
-use dsau_cluster::control::{self, logins};
+use dsau_cluster::control::{self, halted_versions, logins};
 use dsau_cluster::node::readiness;
 use dsau_cluster::package::{
     ActionFailure, Agent, Parameters, Status, WatchError, WatchedService, keeper, metadata, supervisor, text_logs,
@@ -39,7 +39,7 @@ const SHARES_MOUNT: &str = "shares-mount";
 const RELEASE_LOGS: &str = "release-logs";
 /// The action that tells another node which files of the packages this node has.
 const INVENTORY: &str = "inventory";
-const ACTIONS: [&str; 23] = [
+const ACTIONS: [&str; 24] = [
     "start",
     "stop",
     "monitor",
@@ -53,6 +53,7 @@ const ACTIONS: [&str; 23] = [
     VOTES,
     readiness::CHECK,
     logins::ACTION,
+    halted_versions::ACTION,
     UNGUARD,
     "start-service",
     "stop-service",
@@ -148,6 +149,11 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if action == logins::ACTION {
         return catch_up_logins(&paths);
+    }
+    if action == halted_versions::ACTION {
+        let asked = halted_versions::ask(&paths);
+        asked.map_err(|error| Fail::new(Exit::Failed, "cannot record the versions of the nodes").because(error))?;
+        return Ok(Exit::Done);
     }
 
     if action == VOTES {

@@ -48,12 +48,11 @@ pub(super) fn ask_owner(package: &str) -> Result<Exit, Fail> {
         .members
         .first()
         .ok_or_else(|| failed(&format_args!("node {owner} does not answer over ssh")))?;
-    print(&match member.ask(&Request::AnswerStandby { question }) {
-        Ok(Reply::Tool(output)) => serde_json::from_str(&output.stdout).map_err(|_| failed(&output.stderr))?,
-        Err(error) if !error.is_unknown_request() => return Err(failed(&error)),
-        // An owner with an older version does not know the question.
-        _ => Verdict::Accepted,
-    })
+    match member.ask(&Request::AnswerStandby { question }) {
+        Ok(Reply::Tool(output)) => print(&serde_json::from_str(&output.stdout).map_err(|_| failed(&output.stderr))?),
+        Ok(_) => Err(failed(&format_args!("node {owner} sent an unexpected reply"))),
+        Err(error) => Err(failed(&error)),
+    }
 }
 
 /// On the owner: answers the question of a standby.

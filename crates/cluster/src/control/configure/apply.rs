@@ -86,7 +86,7 @@ pub fn apply(
             // Pacemaker fences a configured node that it has never seen: new nodes join first.
             join(nodes, &added, say)?;
             // A new package must not inherit from a deleted one of its name. That is ensured here, and not by the deletion, which may
-            // have been interrupted or made by an earlier version.
+            // have been interrupted.
             let existing = state.package_names();
             for package in &configuration.packages {
                 if !existing.contains(package.name.as_str()) {

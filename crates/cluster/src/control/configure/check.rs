@@ -4,7 +4,7 @@ use crate::configuration::Configuration;
 use crate::control::Progress;
 use crate::control::error::ControlError;
 use crate::model::{ClusterConfig, FenceDevice, Node, PackageConfig, Pos};
-use crate::node::protocol::{NodeInfo, Reply, Request, VERSION};
+use crate::node::protocol::{NodeInfo, Reply, Request};
 use crate::node::{ClusterNodes, Member, MemberError};
 use crate::plan;
 
@@ -26,13 +26,6 @@ pub(super) fn check_nodes(
             continue;
         };
 
-        if info.protocol != VERSION {
-            let our_version = env!("CARGO_PKG_VERSION");
-            wrong.push(format!(
-                "node {name} runs dsau {}, but this node runs {our_version}",
-                info.version
-            ));
-        }
         if !info.missing.is_empty() {
             wrong.push(format!("node {name} lacks packages: {}", info.missing.join(" ")));
         }
@@ -235,7 +228,6 @@ pub fn check_fencing(
         asked
             .into_iter()
             .filter_map(|thread| thread.join().ok().flatten())
-            .filter(|(_, error)| !error.is_unknown_request())
             .collect()
     })
 }

@@ -14,7 +14,7 @@ use crate::config_files::ConfigKind;
 use crate::configuration::{Configuration, FileNames};
 use crate::control::change::Reconfiguration;
 use crate::control::error::ControlError;
-use crate::control::permit::{Operation, permit};
+use crate::control::permit::{Operation, permit, permit_while_mixed};
 use crate::control::survey::Survey;
 use crate::control::{Progress, disks, distribution, probe};
 use crate::files::{self, Checked, Problem};
@@ -22,6 +22,7 @@ use crate::local_node::this_node;
 use crate::model::{ClusterConfig, PackageConfig};
 use crate::node::protocol::NodeInfo;
 use crate::node::{ClusterNodes, MemberError, connect, root_ssh};
+use crate::upgrade::Versions;
 use dsau_base::sys::Paths;
 use dsau_base::text::format_error;
 
@@ -214,7 +215,7 @@ impl Proposal {
                 break (nodes, infos, failed, before, auth_key);
             }
         };
-        let after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
+        let mut after = texts.merge(before.as_ref().map(|(applied, _)| applied))?;
         let absent = absent_members(failed, before.as_ref(), &after.1, warn)?;
 
         // A node that is being removed may have joined another cluster. It is left alone.
@@ -229,6 +230,11 @@ impl Proposal {
             }
         }
 
+        let mut concerned = after.1.cluster.nodes.clone();
+        add_nodes(&mut concerned, before.as_ref().map(|(_, before)| before));
+        let mut versions = Versions::load(paths, &after.0, &concerned);
+        update_versions(&mut versions, &nodes, &infos);
+        after.0.versions.clone_from(versions.sightings());
         check_networks(&nodes, &infos, &after.1)?;
 
         let wrong = check_nodes(&nodes, &infos, &after.1.cluster, auth_key.as_ref(), warn);
@@ -244,6 +250,13 @@ impl Proposal {
                 None => new_auth_key()?,
             },
         };
+        // A mere check changes nothing.
+        let mixed = versions.mixed().filter(|_| !texts.is_empty());
+        let is_mixed = mixed.is_some();
+        if let Some(mixed) = mixed {
+            permit_while_mixed(mixed, &change)?;
+        }
+
         // The nodes of a new cluster do not count as added.
         let added = match change.before {
             Some(_) => change.added(),
@@ -253,7 +266,6 @@ impl Proposal {
         if let Some(error) = check_reach(&nodes, &change.after.1.cluster).into_iter().next() {
             return Err(error.into());
         }
-        modular::check_versions(&nodes, &change, &absent)?;
         modular::warn_of_unguarded(&change, &absent, warn);
 
         check_installations(&nodes, &change, &texts, &added)?;
@@ -270,7 +282,8 @@ impl Proposal {
         let is_concerned = |package: &PackageConfig, node: &str| {
             texts.is_empty() || texts.packages.contains_key(&*package.name) || added.contains(&node)
         };
-        let lacking = if texts.is_undo {
+        // In a mixed cluster the packages only lose nodes, and another release need not understand the checks.
+        let lacking = if texts.is_undo || is_mixed {
             Vec::new()
         } else {
             check_packages(&nodes, &change, &survey, &texts, is_concerned, warn)?
@@ -376,6 +389,19 @@ impl Proposal {
             .map(PackageConfig::log_file)
             .unwrap_or_default();
         Err(ProposalError::Online { package, log, error })
+    }
+}
+
+/// Adds what the nodes that answer say. Any other node keeps the version that it was last seen with.
+fn update_versions(versions: &mut Versions, nodes: &ClusterNodes, infos: &[NodeInfo]) {
+    // If this node is halted, it may have missed an upgrade.
+    if versions.others().any(|node| nodes.member(node).is_none())
+        && let Some((_, state)) = nodes.running()
+    {
+        versions.observe(&state);
+    }
+    for info in infos {
+        versions.note(&info.hostname, &info.version);
     }
 }
 

@@ -98,14 +98,6 @@ impl Answer<'_> {
     }
 }
 
-/// Sends a request to a node. Returns `None` if the node has an earlier version that does not know the request.
-fn ask(member: &Member, request: &Request) -> Result<Option<Reply>, MemberError> {
-    match member.ask(request) {
-        Err(error) if error.is_unknown_request() => Ok(None),
-        reply => reply.map(Some),
-    }
-}
-
 /// Asks each node which volumes the names of its claimants stand for.
 fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result<Vec<Answer<'a>>, MemberError> {
     let claimants_on = |member: &Member| -> Vec<&Claimant<'_>> {
@@ -121,7 +113,7 @@ fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result
         if sources.is_empty() {
             Ok(None)
         } else {
-            ask(member, &Request::Storage { sources })
+            member.ask(&Request::Storage { sources }).map(Some)
         }
     });
 
@@ -145,7 +137,7 @@ fn resolve<'a>(nodes: &'a ClusterNodes, claimants: &'a [Claimant<'a>]) -> Result
 }
 
 /// The claims in the answers and, if a package has a disk, the uses on all nodes.
-fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> Result<Survey, MemberError> {
+fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>]) -> Result<Survey, MemberError> {
     let mut survey = Survey::default();
     for answer in answers {
         let claims = if answer.claimant.is_applied {
@@ -159,21 +151,15 @@ fn survey(nodes: &ClusterNodes, answers: &[Answer<'_>], warn: Progress<'_>) -> R
     if survey.claims.iter().all(|claim| claim.owner == Owner::Lock) {
         return Ok(survey);
     }
-    let replies = nodes.for_each(|member| ask(member, &Request::DiskUses));
-    for (member, reply) in nodes.members.iter().zip(replies) {
+    for (member, reply) in nodes.members.iter().zip(nodes.ask_all(&Request::DiskUses)) {
         let node = &member.name;
-        match reply? {
-            Some(Reply::DiskUses { uses, packages }) => {
-                survey
-                    .uses
-                    .extend(uses.into_iter().map(|used: Use| (node.clone(), used)));
-                survey
-                    .running
-                    .extend(packages.into_iter().map(|package| (node.clone(), package)));
-            }
-            _ => warn(&format!(
-                "node {node} has an older version of dsau, so its disks are not checked"
-            )),
+        if let Reply::DiskUses { uses, packages } = reply? {
+            survey
+                .uses
+                .extend(uses.into_iter().map(|used: Use| (node.clone(), used)));
+            survey
+                .running
+                .extend(packages.into_iter().map(|package| (node.clone(), package)));
         }
     }
     Ok(survey)
@@ -213,7 +199,7 @@ pub(super) fn check_change(
     let mut claimants = Claimant::all(after, false);
     claimants.extend(change.before.iter().flat_map(|(_, before)| Claimant::all(before, true)));
     let answers = resolve(nodes, &claimants)?;
-    let mut survey = survey(nodes, &answers, warn)?;
+    let mut survey = survey(nodes, &answers)?;
     survey.uses.retain(|(node, _)| after.cluster.node(node).is_some());
     survey.legacy = after
         .packages
@@ -316,7 +302,7 @@ pub fn check_new_storage(
     });
 
     let nodes = reachable(&configuration.cluster, |_| true, paths);
-    let mut conflicts = survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?.conflicts();
+    let mut conflicts = survey(&nodes, &resolve(&nodes, &claimants)?)?.conflicts();
     conflicts.retain(|conflict| conflict.is_new);
     Ok(conflicts)
 }

@@ -45,7 +45,7 @@ pub fn check_start(
         return Ok(StartCheck::default());
     }
     let nodes = reachable(cluster, &is_up, paths);
-    let survey = survey(&nodes, &resolve(&nodes, &claimants)?, &|_| {})?;
+    let survey = survey(&nodes, &resolve(&nodes, &claimants)?)?;
     let mut unchecked: Vec<String> = cluster.nodes.iter().map(|node| node.name.to_string()).collect();
     let is_silent = |name: &String| is_up(name) && nodes.members.iter().all(|member| member.name != *name);
     unchecked.retain(|name| is_silent(name) && !survey.claims.is_empty());
@@ -144,7 +144,7 @@ impl Start {
             claimant: &Claimant::on(cluster, &self.package, &self.node),
             storage: self.storage.clone(),
         };
-        let mut survey = survey(&nodes, &[own], &|_| {}).ok()?;
+        let mut survey = survey(&nodes, &[own]).ok()?;
         survey
             .uses
             .retain(|(_, used)| matches!(used.purpose, Purpose::Mounted(_)));

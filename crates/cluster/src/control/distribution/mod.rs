@@ -55,7 +55,6 @@ pub fn distribute(nodes: &ClusterNodes, files: Vec<ConfigFile>) -> Result<(), Me
 
 /// Makes the distributed files permanent. A node that misses this request rolls back, and catches up when it starts.
 pub fn keep(nodes: &ClusterNodes) {
-    // Agents of 0.2.0 do not know the request: they keep what was committed anyway.
     let _ = nodes.ask_all(&Request::Keep);
 }
 

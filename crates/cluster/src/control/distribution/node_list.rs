@@ -25,8 +25,8 @@ pub fn renew_node_list(nodes: &ClusterNodes, listed: &[Node]) -> Result<(), Memb
             let started = member.ask(&Request::Start {
                 detached: Detached::new(),
             });
-            // `Request::Start` restarts daemons that wait with an old list. That does not happen with the agent of version 0.3.0, or if
-            // the node could not store the new list. Such a node is halted instead.
+            // `Request::Start` restarts daemons that wait with an old list. That does not help if the node could not store the new list.
+            // Such a node is halted instead.
             if is_outdated() {
                 log::warn!("halting node {}, which waits with an old list of nodes", member.name);
                 member.ask(&Request::StopPacemaker)?;

@@ -3,6 +3,7 @@
 mod change;
 mod nodes;
 mod packages;
+mod releases;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use super::{ControlError, Running, Survey, detached_packages};
 use crate::model::{ClusterConfig, PackageConfig};
 
 pub(super) use nodes::refuse_unknown;
+pub(super) use releases::permit_while_mixed;
 
 /// What a command is about to do, if that depends on what the nodes say of themselves.
 #[derive(Clone, Copy)]

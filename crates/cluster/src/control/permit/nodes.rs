@@ -7,7 +7,7 @@ use crate::control::{ControlError, Running, Survey, detached_packages};
 use crate::engine::{EngineState, running_on};
 use crate::model::PackageConfig;
 use crate::node::protocol::NodeInfo;
-use crate::plan::{Mode, attributes};
+use crate::plan::Mode;
 
 pub(super) fn start_cluster(survey: &Survey, chosen: &[&str]) -> Result<(), ControlError> {
     // Nodes that wait for others after a power failure are no running cluster.
@@ -84,21 +84,14 @@ pub(super) fn halt_cluster(survey: &Survey, name: &str, force: bool) -> Result<(
     survey.running.as_ref().map_or(Ok(()), halt)
 }
 
-/// Checks that these packages are up and that no node has a version that would take a detached package for a halted one.
+/// Checks that these packages are up.
 fn require_detachable(Running { state, flags, .. }: &Running, packages: &[String]) -> Result<(), ControlError> {
-    // Older versions do not set the attribute `FEATURES`.
-    let outdated_node = state
-        .nodes
-        .iter()
-        .find(|node| node.online && state.attribute(&node.name, attributes::JOINED).is_none());
     for package in packages {
         let is_unsettled = state
             .instances(package)
             .filter(|instance| !instance.nodes.is_empty())
             .any(|instance| instance.failed || instance.role != "Started");
-        let why = if let Some(node) = outdated_node {
-            format!("node {} has an older version of dsau", node.name)
-        } else if matches!(flags.modes.get(package), Some(Mode::Maintenance { .. })) {
+        let why = if matches!(flags.modes.get(package), Some(Mode::Maintenance { .. })) {
             "it is in maintenance mode".to_string()
         } else if is_unsettled || state.starting_in_background(package).count() > 0 {
             "it is starting or halting, or has failed".to_string()

@@ -4,7 +4,9 @@ use crate::configuration::Configuration;
 use crate::control::Presence;
 use crate::engine::{EngineNode, EngineState, Resource};
 use crate::node::protocol::NodeInfo;
-use crate::plan::{Mode, attributes};
+use crate::plan::Mode;
+use crate::upgrade::Versions;
+use dsau_base::sys::Paths;
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const WEB: &str = "package_name web\nnode_name n1\nnode_name n2\nip_subnet 192.0.2.0\nip_address 192.0.2.10\n";
@@ -61,13 +63,11 @@ fn healthy() -> Survey {
         pacemaker: true,
         ..NodeInfo::default()
     };
-    let features = |name: &str| ((name.into(), attributes::JOINED.into()), "1".into());
     let state = EngineState {
         dc: Some("n1".into()),
         quorate: true,
         nodes: NODES.map(node).into(),
         resources: [("web", "n1"), ("db", "n2")].map(package).into(),
-        attributes: NODES.map(features).into(),
         ..EngineState::default()
     };
     Survey {
@@ -250,4 +250,34 @@ fn address_does_not_pass_between_running_packages() {
     assert!(of_apply(&moved, &[], &survey).contains("the address 192.0.2.10 from package web to package db"));
     edit(&mut survey).state.resources[1].nodes.clear();
     assert_eq!(of_apply(&moved, &[], &survey), "");
+}
+
+#[test]
+fn mixed_cluster_only_loses_nodes() {
+    let (applied, before) = configuration(&NODES, &[]);
+    let nowhere = Paths::under("/nonexistent");
+    let mixed = Versions::load(&nowhere, &applied, &before.cluster.nodes)
+        .mixed()
+        .unwrap();
+    let is_allowed = |change: &Reconfiguration| permit_while_mixed(mixed.clone(), change).is_ok();
+    let web_on = |nodes: &str| WEB.replace("node_name n1\nnode_name n2\n", nodes);
+    assert!(is_allowed(&change(&["n1", "n2"], &[WEB, DB])));
+    assert!(is_allowed(&change(&["n1", "n3"], &[&web_on("node_name n1\n"), DB])));
+    assert!(is_allowed(&change(&["n3"], &[&web_on("node_name n3\n"), DB])));
+
+    let mut new_cluster = change(&["n1", "n2"], &[]);
+    new_cluster.before = None;
+    let mut other_timeout = change(&["n1", "n2"], &[WEB, DB]);
+    other_timeout.after.1.cluster.auto_start_timeout *= 2;
+    for refused in [
+        new_cluster,
+        other_timeout,
+        change(&NODES, &[WEB, DB]),
+        change(&["n1", "n2", "n4"], &[WEB, DB]),
+        change(&["n1", "n2"], &[DB]),
+        change(&["n1", "n2"], &[&WEB.replace(".10", ".11"), DB]),
+        change(&["n1", "n3"], &[&web_on("node_name *\n"), DB]),
+    ] {
+        assert!(!is_allowed(&refused), "{:?}", refused.after.0);
+    }
 }

@@ -517,7 +517,7 @@ impl Agent {
 
     fn supervisor_does(&self, request: &Request) -> Result<(), String> {
         match self.supervisor_answer(request)? {
-            Reply::Refused { why, .. } => Err(why),
+            Reply::Refused { why } => Err(why),
             _ => Ok(()),
         }
     }

@@ -45,22 +45,6 @@ pub enum ProposalError {
     /// Another command has changed the same thing since the files were checked.
     #[error("{0} was changed concurrently by another command; this command made no changes")]
     ChangedMeanwhile(String),
-    /// A node has a version that cannot read the configuration.
-    #[error("node {node} has an older version of dsau, which does not support {what}")]
-    OldVersion {
-        /// `the modular package web`
-        what: String,
-        /// The node.
-        node: String,
-    },
-    /// A node that is down may have such a version.
-    #[error("node {node} is unreachable, and may have a version of dsau that does not support {what}")]
-    UnknownVersion {
-        /// `the modular package web`
-        what: String,
-        /// The node.
-        node: String,
-    },
     /// A running package could not be changed.
     #[error("cannot change package {package}: {error}; its previous file is in effect again")]
     Online {
@@ -89,10 +73,6 @@ impl ProposalError {
             ProposalError::ChangedMeanwhile(_) => {
                 Some("check the current configuration with 'cmgetconf', and try again".to_string())
             }
-            ProposalError::OldVersion { .. } => Some("upgrade all nodes first".to_string()),
-            ProposalError::UnknownVersion { node, .. } => Some(format!(
-                "power on {node}, or remove it from the cluster file; only the first such change needs all nodes"
-            )),
             ProposalError::Online { log, error, .. } => Some(format!("see {} on {}", log.display(), error.node())),
             ProposalError::Control(error) => error.hint(),
             _ => None,

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use super::error::ProposalError;
-use crate::configuration::Configuration;
 use crate::control::Progress;
 use crate::control::change::Reconfiguration;
 use crate::control::error::ControlError;
@@ -19,75 +18,6 @@ use crate::readiness::{Check, package_problems};
 
 fn ask(member: &Member, action: NodeRequest) -> Result<(), MemberError> {
     member.ask(&Request::Package { action }).map(drop)
-}
-
-/// Refuses a configuration that a node's version could not read, because that node would be unable to start the cluster. A member that is
-/// down cannot be asked. It is trusted to have a feature only if the applied configuration already uses that feature.
-pub(super) fn check_versions(
-    nodes: &ClusterNodes,
-    change: &Reconfiguration,
-    absent: &[String],
-) -> Result<(), ProposalError> {
-    let modular = |configuration: &Configuration| {
-        files::newer_syntax(&configuration.cluster, &configuration.packages).map(|(what, _)| what)
-    };
-    let health_check = |configuration: &Configuration| {
-        let package = configuration
-            .packages
-            .iter()
-            .find(|package| package.has_health_check())?;
-        Some(format!("the health check of package {}", package.name))
-    };
-    check_feature(nodes, change, absent, &NodeRequest::Version, modular)?;
-    check_feature(nodes, change, absent, &NodeRequest::HealthChecks, health_check)?;
-
-    let validator = |configuration: &Configuration| {
-        let package = configuration
-            .packages
-            .iter()
-            .find(|package| package.validator().is_some())?;
-        Some(format!("the validate_cmd of package {}", package.name))
-    };
-    check_feature(nodes, change, absent, &NodeRequest::Features, validator)?;
-
-    let has_certificate = change.after.0.certificate.is_some();
-    let tls = |_: &Configuration| has_certificate.then(|| "TLS with the quorum server".to_string());
-    check_feature(nodes, change, absent, &NodeRequest::Features, tls)
-}
-
-/// Fails if the new configuration uses a feature that a node may lack. `usage` names the part of a configuration that needs the
-/// feature, and `request` is understood only by versions that have it.
-fn check_feature(
-    nodes: &ClusterNodes,
-    change: &Reconfiguration,
-    absent: &[String],
-    request: &NodeRequest,
-    usage: impl Fn(&Configuration) -> Option<String>,
-) -> Result<(), ProposalError> {
-    let after = &change.after.1;
-    let Some(what) = usage(after) else {
-        return Ok(());
-    };
-
-    let was_checked = change.before.iter().any(|(_, before)| usage(before).is_some());
-    if let Some(node) = absent.first()
-        && !was_checked
-    {
-        let node = node.clone();
-        return Err(ProposalError::UnknownVersion { what, node });
-    }
-    for member in &nodes.members {
-        match ask(member, request.clone()) {
-            // The version of a node that is being removed does not matter.
-            _ if after.cluster.node(&member.name).is_none() => {}
-            Err(error) if error.is_unknown_request() => {
-                let node = member.name.clone();
-                return Err(ProposalError::OldVersion { what, node });
-            }
-            answer => answer?,
-        }
-    }
-    Ok(())
 }
 
 /// Has each node validate those of the modular packages that it may run. Returns the warnings.
@@ -143,26 +73,12 @@ pub(super) fn check_readiness(
             .filter(|package| package.nodes_in(&after.cluster).contains(&&*node))
             .filter(|package| nodes.members.iter().any(|other| is_concerned(package, &other.name)));
         // Without a list of files, the node checks its applied configuration.
-        let packages = (!is_applied).then(|| to_check.clone().map(file).collect());
+        let packages = (!is_applied).then(|| to_check.map(file).collect());
         let fence_time = plan::fence_query_time(&after.cluster);
 
-        match member.ask(&Request::Readiness { packages, fence_time }) {
-            Ok(Reply::Readiness(check)) => Ok((node, *check)),
-            Err(error) if !error.is_unknown_request() => Err(error),
-            // An earlier version does not know the request. Ask it about each package separately, which gives at most one problem for
-            // each.
-            _ => {
-                let mut check = Check::default();
-                for package in to_check.filter(|package| package.is_modular()) {
-                    let file = file(package);
-                    let node = node.clone();
-                    if let Err(MemberError::Refused { why, .. }) = ask(member, NodeRequest::Inspect { file, node }) {
-                        let found = check.packages.entry(package.name.to_string()).or_default();
-                        found.problems.push(why);
-                    }
-                }
-                Ok((node, check))
-            }
+        match member.ask(&Request::Readiness { packages, fence_time })? {
+            Reply::Readiness(check) => Ok((node, *check)),
+            _ => Ok((node, Check::default())),
         }
     };
     let checks: BTreeMap<String, Check> = nodes.for_each(check).into_iter().collect::<Result<_, _>>()?;
@@ -236,7 +152,6 @@ fn check_watchable(
         let is_applied = applied.contains(&unit);
         let file = file.clone();
         match ask(member, NodeRequest::Watchable { file, unit }) {
-            Err(error) if error.is_unknown_request() => {}
             Err(error) if is_applied => warnings.push(format!("package {}: {error}", package.name)),
             answer => answer?,
         }

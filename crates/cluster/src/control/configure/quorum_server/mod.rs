@@ -14,7 +14,6 @@ use crate::engine::{Engine, EngineState, run_program};
 use crate::files::shell_quote;
 use crate::node::protocol::Request;
 use crate::node::{ClusterNodes, Member, root_ssh};
-use crate::package::NodeRequest;
 use dsau_base::hosts::Host;
 use dsau_base::sys::wait;
 
@@ -84,23 +83,11 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
         return Err(ControlError::NameTaken { server, cluster });
     }
 
-    // TLS is switched on only if all nodes answer and have a version that supports it. `incapable` is the first node that prevents this.
-    // A cluster that has a certificate uses TLS already, so its nodes are not asked.
-    let is_capable = |member: &Member| {
-        let action = NodeRequest::Features;
-        member.ask(&Request::Package { action }).is_ok()
-    };
-    let incapable = after
-        .cluster
-        .nodes
-        .iter()
-        .find(|node| applied.certificate.is_none() && !nodes.member(&node.name).is_some_and(is_capable));
-
     let has_vote = |member: &Member| Engine::new(member).server_connection().is_some_and(|now| now.is_voting);
     let value = |key: &str| Some(output.lines().find_map(|line| line.strip_prefix(key))?.to_string());
     // The script prints a new certificate as the two lines `authority BASE64` and `bundle BASE64`.
     let issued = value("authority ").zip(value("bundle "));
-    match (failure, incapable, issued) {
+    match (failure, issued) {
         // The script has failed on a server that is new to the cluster.
         (Some(why), ..) if is_new => log::warn!(
             "the quorum server {server} is used without TLS, because no certificate could be obtained over ssh: {why}; \
@@ -111,12 +98,7 @@ pub(super) fn prepare(nodes: &ClusterNodes, survey: &Survey, change: &mut Reconf
             "cannot check the certificate of the quorum server {server} over ssh: {why}; \
              if it was reinstalled, run 'csshsetup --new-host-key {server}', and apply the cluster file again"
         ),
-        // The script has succeeded, but one node cannot use TLS.
-        (None, Some(node), _) => log::warn!(
-            "the quorum server {server} is used without TLS, because node {} is down or has an older version of dsau",
-            node.name
-        ),
-        (None, None, Some((authority, bundle))) => {
+        (None, Some((authority, bundle))) => {
             applied.certificate = Some(Certificate {
                 server,
                 cluster,
@@ -138,8 +120,8 @@ pub(super) fn is_changed(change: &Reconfiguration) -> bool {
     change.before.as_ref().is_some_and(is_other)
 }
 
-/// Has the nodes connect to the server that their files name. Errors are ignored: a node that fails, or is too old for the request,
-/// connects by itself within seconds.
+/// Has the nodes connect to the server that their files name. Errors are ignored: a node that fails connects by itself within
+/// seconds.
 pub(super) fn reconnect(nodes: &ClusterNodes) {
     let _ = nodes.ask_all(&Request::FollowQuorumServer);
 }
