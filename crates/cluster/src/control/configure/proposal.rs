@@ -251,7 +251,7 @@ impl Proposal {
             },
         };
         // A mere check changes nothing.
-        let mixed = versions.mixed().filter(|_| !texts.is_empty());
+        let mixed = if texts.is_empty() { None } else { versions.mixed() };
         let is_mixed = mixed.is_some();
         if let Some(mixed) = mixed {
             permit_while_mixed(mixed, &change)?;
