@@ -40,7 +40,7 @@ impl Examined {
         self.is_all || self.keys.contains(key)
     }
 
-    /// Adds a part of a template as it is written.
+    /// Adds a template as it is written.
     pub(super) fn add(&mut self, template: &Template) {
         for element in &template.elements {
             match element {
@@ -92,12 +92,12 @@ impl Examined {
                 // The last key that is not an index is recorded: `ports` for `web.ports.0`. An alias or `this` may stand for any value, so
                 // then all values count as examined.
                 let last_key = segments.iter().rev().find_map(|segment| match segment {
-                    PathSeg::Named(name) if name.parse::<usize>().is_err() => Some(name),
+                    PathSeg::Named(name) if name.parse::<usize>().is_err() => Some(name.as_str()),
                     _ => None,
                 });
                 match last_key.filter(|key| !self.aliases.contains(*key) && *key != "this") {
                     Some(key) => {
-                        self.keys.insert(key.clone());
+                        self.keys.insert(key.into());
                     }
                     None => self.is_all = true,
                 }

@@ -1,7 +1,7 @@
 //! Templates of golden files: handlebars with the types and helpers of `typed`, compiled once for any number of hosts.
 //!
-//! A golden file is a reference file that the master serves to its hosts. A large template is compiled in parts (see `blocks`). While
-//! it is compiled, its syntax tree is rewritten, so that each value passes through a hidden helper that checks its type.
+//! A golden file is a reference file that the master serves to its hosts. While it is compiled, its syntax tree is rewritten,
+//! so that each value passes through a hidden helper that checks its type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,7 +10,7 @@ use handlebars::template::{HelperTemplate, Parameter, Subexpression, TemplateEle
 use handlebars::{Context, Handlebars, Path, PathSeg, Template};
 use serde_json::Value;
 
-use super::handlebars::{RETRY_WORK, STACK_BYTES, engine, on_large_stack, parts_of, render_error, work};
+use super::handlebars::{STACK_BYTES, engine, on_large_stack, render_error, syntax_error, text_of};
 use super::typed::{self, Budget, Data};
 use super::{Examined, TemplateError, Usage, partials};
 use crate::text::{TextError, TextFormat};
@@ -21,8 +21,6 @@ const SHALLOW: usize = 12;
 pub struct GoldenTemplate {
     file: String,
     engine: Handlebars<'static>,
-    /// For each part, the number of lines above it. A part is registered in the engine under its index.
-    lines_above_parts: Vec<usize>,
     format: TextFormat,
     /// The names that rendering and callers need. `usage` and `examined` are more detailed analyses for checks.
     uses: Uses,
@@ -46,7 +44,7 @@ struct Uses {
 }
 
 /// Where an element is in the syntax tree.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Place {
     line: usize,
     depth: usize,
@@ -61,49 +59,29 @@ struct Place {
 impl GoldenTemplate {
     /// `file` is its name in messages.
     pub fn compile(file: &str, template: &[u8]) -> Result<Self, TemplateError> {
-        let (format, decoded) = TextFormat::read(template).map_err(|error| text_error(file, &error))?;
-        let (text, parts) = parts_of(file, if format.is_utf16() { &decoded } else { template })?;
-        on_large_stack(file, || {
-            // If a part does not compile alone, the template may have been split wrongly. So the whole is tried, if that is fast enough.
-            Self::of_parts(file, &parts, format).or_else(|error| match parts.len() {
-                2.. if work(text) <= RETRY_WORK => Self::of_parts(file, &[text], format),
-                _ => Err(error),
-            })
-        })
+        let (format, decoded) = TextFormat::decode(template).map_err(|error| text_error(file, &error))?;
+        let text = text_of(file, if format.is_utf16() { &decoded } else { template })?;
+        on_large_stack(file, || Self::of_text(file, text, format))
     }
 
-    fn of_parts(file: &str, parts: &[&str], format: TextFormat) -> Result<Self, TemplateError> {
+    fn of_text(file: &str, text: &str, format: TextFormat) -> Result<Self, TemplateError> {
         let mut engine = engine();
         let budget = typed::register(&mut engine);
         let mut uses = Uses::default();
-        let mut lines_above_parts = Vec::new();
-        let mut lines = 0;
         let mut usage = Usage::default();
         let mut examined = Examined::default();
-        for (index, part) in parts.iter().enumerate() {
-            let place = Place {
-                line: lines,
-                depth: 0,
-                is_nested: false,
-                is_condition: false,
-                is_argument: false,
-            };
-            // `uses` comes last, because it rewrites the tree, and the others must see it as it is written.
-            let mut adapt = |template: &mut Template| {
-                usage.add(file, lines, template);
-                examined.add(template);
-                uses.template(template, lines, place)
-            };
-            partials::register(&mut engine, &index.to_string(), part, STACK_BYTES, &mut adapt)
-                .map_err(|error| super::handlebars::syntax_error(file, lines, &error))?;
-            lines_above_parts.push(lines);
-            lines += part.matches('\n').count();
-        }
+        // `uses` comes last, because it rewrites the tree, and the others must see it as it is written.
+        let mut adapt = |template: &mut Template| {
+            usage.add(file, template);
+            examined.add(template);
+            uses.template(template, Place::default())
+        };
+        partials::register(&mut engine, file, text, STACK_BYTES, &mut adapt)
+            .map_err(|error| syntax_error(file, &error))?;
 
         Ok(GoldenTemplate {
             file: file.into(),
             engine,
-            lines_above_parts,
             format,
             uses,
             usage,
@@ -155,11 +133,9 @@ impl GoldenTemplate {
             let mut out = Limited(Vec::new());
             self.budget.reset();
             partials::start();
-            for (index, lines) in self.lines_above_parts.iter().enumerate() {
-                self.engine
-                    .render_with_context_to_write(&index.to_string(), &context, &mut out)
-                    .map_err(|error| render_error(&self.file, *lines, &error))?;
-            }
+            self.engine
+                .render_with_context_to_write(&self.file, &context, &mut out)
+                .map_err(|error| render_error(&self.file, &error))?;
             Ok(out.0)
         };
         let out = if self.uses.depth <= SHALLOW {
@@ -208,12 +184,11 @@ fn pass_through(parameter: &mut Parameter, helper: &str) {
 
 /// Notes what a template uses, and passes each value through the helper that checks its type.
 impl Uses {
-    /// Walks a part, or the body of a block. `lines` is the number of lines above the part, and `outer` the place of the block.
-    fn template(&mut self, template: &mut Template, lines: usize, outer: Place) {
+    /// Walks the template, or the body of a block. `outer` is the place of the block.
+    fn template(&mut self, template: &mut Template, outer: Place) {
         for (index, element) in template.elements.iter_mut().enumerate() {
-            // The engine's mapping has the line and column of each element within its part.
-            let line_in_part = template.mapping.get(index).map(|position| position.0);
-            let line = line_in_part.map_or(outer.line, |line| lines + line);
+            // The engine's mapping has the line and column of each element.
+            let line = template.mapping.get(index).map_or(outer.line, |position| position.0);
             let place = Place { line, ..outer };
             match element {
                 TemplateElement::Expression(tag) | TemplateElement::HtmlExpression(tag) => self.printed(tag, place),
@@ -225,10 +200,10 @@ impl Uses {
                     };
                     if let Some(body) = &mut block.template {
                         let is_nested = place.is_nested || matches!(block.name.as_name(), Some("each" | "with"));
-                        self.template(body, lines, Place { is_nested, ..place });
+                        self.template(body, Place { is_nested, ..place });
                     }
                     if let Some(else_body) = &mut block.inverse {
-                        self.template(else_body, lines, place);
+                        self.template(else_body, place);
                     }
                 }
                 TemplateElement::PartialExpression(tag)
@@ -246,7 +221,7 @@ impl Uses {
                     }
                     self.parameter(&mut tag.name, place);
                     if let Some(body) = &mut tag.template {
-                        self.template(body, lines, place);
+                        self.template(body, place);
                     }
                 }
                 _ => {}
@@ -307,7 +282,7 @@ impl Uses {
         match parameter {
             Parameter::Path(Path::Relative((segments, written))) => {
                 let names = segments.iter().filter_map(|segment| match segment {
-                    PathSeg::Named(name) => Some(name.clone()),
+                    PathSeg::Named(name) => Some(name.to_string()),
                     _ => None,
                 });
                 // Outside `each`, `with` and partials, the first name of a path is that of a value of the host.
@@ -328,8 +303,8 @@ impl Uses {
                     && let Some(PathSeg::Named(name)) =
                         segments.iter_mut().find(|segment| matches!(segment, PathSeg::Named(_)))
                 {
-                    self.rooted.insert(name.clone());
-                    name.insert_str(0, typed::OF_HOST);
+                    self.rooted.insert(name.to_string());
+                    *name = format!("{}{name}", typed::OF_HOST).into();
                 }
             }
             // A string may be the key of a `lookup`.

@@ -4,7 +4,8 @@
 //!
 //! | file | owns |
 //! |---|---|
-//! | `blocks` | splits a handlebars template into parts, and counts how deep it is nested |
+//! | `blocks` | counts how deep a handlebars template is nested |
+//! | `conditions` | the blocks `if`, `unless` and `with` |
 //! | `handlebars` | renders handlebars |
 //! | `golden`, `typed` | the templates of golden files; their data and helpers |
 //! | `arithmetic` | the numbers of the helpers that compute |
@@ -16,6 +17,7 @@
 
 mod arithmetic;
 mod blocks;
+mod conditions;
 mod examined;
 mod golden;
 mod handlebars;
@@ -127,7 +129,7 @@ pub fn render(language: Language, file: &str, template: &[u8], values: &Values) 
         Language::Handlebars => handlebars::render(file, template, values),
     };
     let bad = |error: TextError| golden::text_error(file, &error);
-    match TextFormat::read(template).map_err(bad)? {
+    match TextFormat::decode(template).map_err(bad)? {
         // `write` gives all lines the line ends of the template, so a CRLF from a value must first become `\n`.
         (format, text) if format.is_utf16() => format.write(&render(&text)?.replace("\r\n", "\n")).map_err(bad),
         _ => render(template),
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn large_handlebars_template_is_rendered_as_one() {
+    fn large_handlebars_template_has_right_lines() {
         let values = values(&[("a", "x")]);
         let go = |text: &str| {
             render(Language::Handlebars, "t", text.as_bytes(), &values)

@@ -89,7 +89,7 @@ fn call(name: &str) -> Result<TemplateElement, TemplateError> {
     let mut elements = Template::compile("{{x}}")?.elements;
     for element in &mut elements {
         if let TemplateElement::Expression(helper) = element {
-            helper.name = Parameter::Name(name.to_string());
+            helper.name = Parameter::Name(name.into());
         }
     }
     Ok(elements.remove(0))

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use base64::Engine;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use regex::bytes::Regex;
 
 /// The helpers that version 0.7 lacks.
@@ -30,15 +31,8 @@ pub fn uses_newer_helper(text: &[u8]) -> bool {
 
 /// Encodes all but the unreserved characters of RFC 3986, so that the result fits any part of a URL.
 pub(super) fn url_encoded(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+    const RESERVED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, &RESERVED).to_string()
 }
 
 pub(super) fn base64(text: &str) -> String {

@@ -11,14 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use handlebars::{
-    Context, Handlebars, Helper, HelperDef, JsonRender, JsonTruthy, RenderContext, RenderError, RenderErrorReason,
-    ScopedJson,
+    Context, Handlebars, Helper, HelperDef, JsonRender, RenderContext, RenderError, RenderErrorReason, ScopedJson,
 };
 use serde_json::{Map, Number, Value};
 
 use super::Cause;
 use super::arithmetic::{self, Operator};
-use super::texts;
+use super::{conditions, texts};
 use crate::text::versions;
 
 /// The hidden helpers that `golden` inserts. A template cannot use these names itself, because they have blanks.
@@ -384,7 +383,7 @@ struct Call<'a, 'rc> {
 
 impl Call<'_, '_> {
     fn path(&self, index: usize) -> Option<&str> {
-        self.helper.param(index)?.relative_path().map(String::as_str)
+        self.helper.param(index)?.relative_path().map(|path| path.as_str())
     }
 
     /// What messages call an argument.
@@ -396,7 +395,9 @@ impl Call<'_, '_> {
     /// The value of an argument. Below a name of [`Data::set_unknown`], a missing value becomes the placeholder `<path>`.
     fn get(&self, index: usize) -> Option<Value> {
         let parameter = self.helper.param(index)?;
-        if !parameter.is_value_missing() {
+        // In a loop over a list, the engine gives the index as `@key`. The key is then that of the element which repeats the rule.
+        let is_index = self.path(index) == Some("@key") && parameter.value().is_number();
+        if !parameter.is_value_missing() && !is_index {
             let value = parameter.value();
             // Only the top of the data has the key `ELEMENT`. An argument that names the top, such as `{{this}}`, stands for the current
             // element.
@@ -475,7 +476,7 @@ impl Call<'_, '_> {
     /// The first argument as a list, if it is a variable of the policy.
     fn variable(&self) -> Option<&Value> {
         match self.helper.param(0)?.context_path()?.as_slice() {
-            [name] => self.root.get(LISTS)?.get(name),
+            [name] => self.root.get(LISTS)?.get(name.as_str()),
             _ => None,
         }
     }
@@ -528,7 +529,7 @@ fn without_hidden(mut value: Value) -> Value {
 /// Whether a value counts as true. Besides what handlebars takes for false, the texts `false`, `off`, `no` and `0` are false.
 pub fn is_true(value: &Value) -> bool {
     let is_false_word = |text: &str| ["false", "off", "no", "0"].contains(&text.trim().to_ascii_lowercase().as_str());
-    value.is_truthy(false) && !value.as_str().is_some_and(is_false_word)
+    conditions::is_truthy(value, false) && !value.as_str().is_some_and(is_false_word)
 }
 
 /// Prepares a value for a comparison. Booleans and numbers become text, because the variables of a policy are all text and must compare

@@ -69,18 +69,16 @@ struct Scope {
     names: Vec<String>,
 }
 
-/// The state of the walk through one part of a template.
+/// The state of the walk through a template.
 struct Walk<'u> {
     usage: &'u mut Usage,
     scopes: Vec<Scope>,
-    /// The lines above this part of the template.
-    lines: usize,
     pos: Pos,
 }
 
 impl Usage {
-    /// Adds a part of a template as its author wrote it. `lines` is the number of lines above the part.
-    pub(super) fn add(&mut self, file: &str, lines: usize, part: &Template) {
+    /// Adds a template as its author wrote it.
+    pub(super) fn add(&mut self, file: &str, template: &Template) {
         let pos = Pos {
             file: file.into(),
             line: 1,
@@ -94,10 +92,9 @@ impl Usage {
         Walk {
             usage: self,
             scopes,
-            lines,
             pos,
         }
-        .template(part);
+        .template(template);
     }
 }
 
@@ -127,9 +124,9 @@ pub(super) fn block_params(block: &HelperTemplate) -> Vec<String> {
 impl Walk<'_> {
     fn template(&mut self, template: &Template) {
         for (index, element) in template.elements.iter().enumerate() {
-            // The engine's mapping has the line and column of each element within its part.
+            // The engine's mapping has the line and column of each element.
             if let Some(position) = template.mapping.get(index) {
-                self.pos.line = (self.lines + position.0) as u32;
+                self.pos.line = position.0 as u32;
                 self.pos.col = position.1 as u32;
             }
             match element {
@@ -255,7 +252,7 @@ impl Walk<'_> {
         let mut steps: Vec<_> = segments
             .iter()
             .filter_map(|segment| match segment {
-                PathSeg::Named(name) => Some(Step::Key(name.clone())),
+                PathSeg::Named(name) => Some(Step::Key(name.to_string())),
                 _ => None,
             })
             .collect();
@@ -285,6 +282,6 @@ impl Walk<'_> {
             .rev()
             .nth(written.matches("../").count())
             .or(self.scopes.last());
-        scope.map(|scope| below(&scope.this, &steps)).unwrap_or_default()
+        scope.map_or_default(|scope| below(&scope.this, &steps))
     }
 }
