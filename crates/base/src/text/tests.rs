@@ -16,15 +16,10 @@ fn saved_forms_have_the_same_text() {
         ("plain", text.as_bytes().to_vec()),
         ("CRLF", windows.as_bytes().to_vec()),
         ("CR CR LF", text.replace('\n', "\r\r\n").into_bytes()),
-        ("CR", text.replace('\n', "\r").into_bytes()),
         ("both line ends", text.replacen('\n', "\r\n", 1).into_bytes()),
         ("mark", marked.as_bytes().to_vec()),
         ("UTF-16LE", utf16(&marked, u16::to_le_bytes)),
         ("UTF-16BE", utf16(&marked, u16::to_be_bytes)),
-        ("UTF-16LE without mark", utf16(&windows, u16::to_le_bytes)),
-        ("UTF-16BE without mark", utf16(text, u16::to_be_bytes)),
-        ("Ctrl-Z", format!("{windows}\u{1a}").into_bytes()),
-        ("Ctrl-Z and padding", format!("{windows}\u{1a}\0\0\0").into_bytes()),
     ] {
         assert_eq!(read(&bytes).unwrap().as_ref(), text.as_bytes(), "{form}");
     }
@@ -44,14 +39,40 @@ fn damaged_utf16_is_an_error_with_its_line() {
     let mut bytes = utf16("\u{feff}one\ntwo\n", u16::to_le_bytes);
     bytes.extend_from_slice(b"x");
     assert_eq!(read(&bytes), Err(TextError::Utf16 { line: 3 }));
-    assert_eq!(read(b"\xff\xfe\0\0a\0\0\0"), Err(TextError::Utf32));
 }
 
 #[test]
-fn data_with_zero_bytes_is_not_utf16() {
-    for data in [&b"a\0b"[..], b"a\0\0\0", b"\x7fE\0\0", b"a\0\x01\0", b"a\0\0\xd8"] {
-        assert_eq!(read(data).unwrap().as_ref(), data);
+fn nul_bytes_are_refused() {
+    for bytes in [
+        &b"a\0\n\0"[..],
+        b"\0a\0\n",
+        b"\xff\xfe\0\0a\0\0\0",
+        b"\0\0\xfe\xff\0\0\0a",
+    ] {
+        assert_eq!(read(bytes), Err(TextError::Nul { line: 1 }));
+        assert_eq!(TextFormat::read(bytes), Err(TextError::Nul { line: 1 }));
     }
+    assert_eq!(read(b"a\r\nb\r\n\x1a\0\0"), Err(TextError::Nul { line: 3 }));
+}
+
+#[test]
+fn cr_line_ends_are_refused() {
+    for bytes in [
+        b"# all\rweb1\r".to_vec(),
+        utf16("\u{feff}# all\rweb1", u16::to_le_bytes),
+    ] {
+        assert_eq!(read(&bytes), Err(TextError::CrLineEnds));
+        assert_eq!(TextFormat::read(&bytes), Err(TextError::CrLineEnds));
+        assert!(TextFormat::decode(&bytes).is_ok());
+    }
+    assert_eq!(read(b"# all\rweb1\rweb2\n"), Err(TextError::CrLineEnds));
+}
+
+#[test]
+fn other_carriage_returns_are_no_error() {
+    assert_eq!(read(b"one line\r").unwrap().as_bstr(), "one line");
+    assert_eq!(read(b"a\n'\r'\n").unwrap().as_bstr(), "a\n'\r'\n");
+    assert_eq!(TextFormat::read(b"1%\r2%\n").unwrap().1.as_bstr(), "1%\r2%\n");
 }
 
 #[test]
@@ -128,20 +149,18 @@ fn host_names_ignore_case_and_final_dot() {
 
 proptest! {
     #[test]
-    fn files_round_trip(bytes in proptest::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), Just(0), any::<u8>()], 0..60)) {
+    fn files_round_trip(bytes in proptest::collection::vec(prop_oneof![Just(b'\r'), Just(b'\n'), 1u8..], 0..60)) {
         if let Ok((format, text)) = TextFormat::read(&bytes) {
             prop_assert_eq!(format.write(&text).unwrap(), bytes);
         }
     }
 
     #[test]
-    fn utf16_round_trips(text in "[^\u{0}]{0,20}(\r?\n[a-z]{0,5}){0,4}", marked in any::<bool>()) {
-        let mark = if marked { "\u{feff}" } else { "" };
+    fn utf16_round_trips(text in "[^\u{0}\r]{0,20}(\r?\n[a-z]{0,5}){0,4}") {
         for unit in [u16::to_le_bytes, u16::to_be_bytes] {
-            let bytes = utf16(&format!("{mark}{text}"), unit);
-            if let Ok((format, read)) = TextFormat::read(&bytes) {
-                prop_assert_eq!(format.write(&read).unwrap(), bytes);
-            }
+            let bytes = utf16(&format!("\u{feff}{text}"), unit);
+            let (format, read) = TextFormat::read(&bytes).unwrap();
+            prop_assert_eq!(format.write(&read).unwrap(), bytes);
         }
     }
 }

@@ -176,10 +176,7 @@ fn decode(pos: &Pos, bytes: &[u8]) -> Result<String, PolicyError> {
     let decoded = text
         .to_str()
         .map_err(|error| at_line(line_of(error.valid_up_to()), "the text is not UTF-8".into()))?;
-    match decoded.find('\0') {
-        Some(at) => Err(at_line(line_of(at), "the text contains a NUL byte".into())),
-        None => Ok(decoded.into()),
-    }
+    Ok(decoded.into())
 }
 
 impl Layer {

@@ -18,7 +18,8 @@ pub struct Member {
 /// One entry for each use of `members` in the tags of a template, or in the references of a policy. It is the name of the group, as
 /// `web` for `members.web`, or `None` if no name is spelled out.
 fn uses(text: &[u8], is_template: bool) -> Vec<Option<String>> {
-    let text = dsau_base::text::read(text).unwrap_or_default();
+    // A file that cannot be decoded is refused when it is parsed.
+    let (_, text) = dsau_base::text::TextFormat::decode(text).unwrap_or_default();
     let is_name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     let mut found = Vec::new();
     for at in text.find_iter("members") {

@@ -52,9 +52,9 @@ impl Text<'_> {
                 }
             }
             Add::InsertLine => self.here = self.insert_after(vec![arg.to_owned()]),
-            Add::InsertFile => match self.world.read_lines_from(arg) {
-                Ok(content) => {
-                    self.insert_after(lines_of_file(&content));
+            Add::InsertFile => match self.world.read_lines_from(arg).and_then(lines_of_file) {
+                Ok(lines) => {
+                    self.insert_after(lines);
                 }
                 Err(error) => self.say(
                     MessageLevel::Inform,

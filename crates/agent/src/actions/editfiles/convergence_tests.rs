@@ -284,10 +284,9 @@ proptest! {
         let text = format!("a\n{}{}", lines.join("\n"), if closed { "\n" } else { "" });
         let plain = run(text.as_bytes(), &program);
         let utf16 = |text: String, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-        let forms: [(&str, &dyn Fn(&str) -> Vec<u8>); 5] = [
+        let forms: [(&str, &dyn Fn(&str) -> Vec<u8>); 4] = [
             ("mark", &|text| format!("\u{feff}{text}").into_bytes()),
             ("CRLF", &|text| text.replace('\n', "\r\n").into_bytes()),
-            ("CR", &|text| text.replace('\n', "\r").into_bytes()),
             ("UTF-16LE", &|text| utf16(format!("\u{feff}{}", text.replace('\n', "\r\n")), u16::to_le_bytes)),
             ("UTF-16BE", &|text| utf16(format!("\u{feff}{text}"), u16::to_be_bytes)),
         ];

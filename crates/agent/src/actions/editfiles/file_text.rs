@@ -19,7 +19,7 @@ pub struct FileText {
 
 impl FileText {
     /// # Errors
-    /// The bytes are no text in the encoding that they seem to have.
+    /// The bytes are not text.
     pub fn read(bytes: &[u8]) -> Result<FileText, TextError> {
         let (format, text) = TextFormat::read(bytes)?;
         let mut lines = lines_of(&text);
@@ -127,8 +127,10 @@ impl FileText {
 }
 
 /// The lines of a file that an edit only reads.
-pub fn lines_of_file(content: &[u8]) -> Vec<BString> {
-    dsau_base::text::read(content).map_or_else(|_| lines_of(content), |text| lines_of(&text))
+pub fn lines_of_file(content: Vec<u8>) -> std::io::Result<Vec<BString>> {
+    Ok(lines_of(
+        &dsau_base::text::read(&content).map_err(std::io::Error::other)?,
+    ))
 }
 
 /// A line, or an argument that stands for one, without the `\r` of a CRLF. Policies write `$(cr)` there for files of DOS.

@@ -246,9 +246,8 @@ fn next_turn(text: &mut Text<'_>, looping: &mut Option<Loop>) -> Option<usize> {
 /// The lines of another file without the empty ones. An unreadable file is reported and has none.
 pub fn items(text: &mut Text<'_>, command: &str, arg: &BStr) -> Vec<BString> {
     let path = text.world.expand(arg);
-    match text.world.read_lines_from(path.as_bstr()) {
-        Ok(content) => {
-            let all = lines_of_file(&content);
+    match text.world.read_lines_from(path.as_bstr()).and_then(lines_of_file) {
+        Ok(all) => {
             let count = all.len();
             let kept: Vec<BString> = all.into_iter().filter(|line| !line.is_empty()).collect();
             if kept.len() < count {
