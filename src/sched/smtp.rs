@@ -1,15 +1,21 @@
-//! A minimal SMTP client (RFC 5321) for the relay of the site. As in cfengine 2 there is no encryption and no authentication.
-//! Replies are limited in size and time.
+//! Mail for the SMTP relay of the site. As in cfengine 2 there is no encryption and no authentication.
+//!
+//! The commands are given one by one, because the envelopes of `lettre` refuse an address such as `root`, and 8-bit text for a relay that
+//! does not announce 8BITMIME.
 
+use std::error::Error;
 use std::fmt;
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{Sender, channel};
+use std::time::Duration;
 
 use bstr::ByteSlice;
+use dsau_base::sys::time_limit::DetachedCall;
+use lettre::transport::smtp::client::SmtpConnection;
+use lettre::transport::smtp::extension::ClientId;
+use lettre::transport::smtp::response::{Response, Severity};
 
 /// A message ready to be sent.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mail {
     /// The sender.
     pub from: String,
@@ -19,27 +25,12 @@ pub struct Mail {
     pub text: Vec<u8>,
 }
 
-/// The time-out of a connection to one address.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time-out of one command (RFC 5321, section 4.5.3.2).
-const STEP_TIMEOUT: Duration = Duration::from_mins(5);
-/// The time-out of the reply to the message.
-const MESSAGE_TIMEOUT: Duration = Duration::from_mins(10);
-/// The time-out of the session.
+/// The time-out of one read or write (RFC 5321, section 4.5.3.2).
+const STEP_TIMEOUT: Duration = Duration::from_mins(10);
+/// The time-out of the session, so that a server cannot delay it byte by byte.
 const TOTAL_TIMEOUT: Duration = Duration::from_mins(30);
-/// Bytes of one reply.
-const MAX_REPLY: usize = 8 << 10;
-/// Bytes per write, so that the time-out is checked in between.
-const WRITE_SIZE: usize = 16 << 10;
 /// Bytes of a line in the message; RFC 5321 allows 998.
 pub(super) const MAX_LINE: usize = 990;
-
-/// The reply codes of RFC 5321, section 4.2.3.
-const SERVICE_READY: u16 = 220;
-const CLOSING: u16 = 221;
-const COMPLETED: u16 = 250;
-const WILL_FORWARD: u16 = 251;
-const START_INPUT: u16 = 354;
 
 /// The value of `smtpserver`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,37 +87,50 @@ pub(super) struct Failure {
     pub again: Option<String>,
 }
 
-/// Sends a message.
+/// Sends a message. Each recipient gets an envelope of its own, so that a refused one does not block the others.
 pub(super) fn send(server: &SmtpServer, host: &str, mail: &Mail) -> Result<(), Failure> {
-    let mut refused = Vec::new();
-    let sent = send_until(server, host, mail, Instant::now() + TOTAL_TIMEOUT, &mut refused);
-    if let Err(StepError { why, is_final }) = sent {
-        return Err(Failure {
-            again: (!is_final).then(|| mail.to.clone()),
-            why,
-        });
-    }
+    send_within(server, host, mail, TOTAL_TIMEOUT)
+}
 
-    if refused.is_empty() {
+fn send_within(server: &SmtpServer, host: &str, mail: &Mail, limit: Duration) -> Result<(), Failure> {
+    let (sender, results) = channel();
+    let session = {
+        let server = server.clone();
+        let host = ClientId::Domain(host.into());
+        let mail = mail.clone();
+        move || session(&server, &host, &mail, &sender)
+    };
+    let end = DetachedCall::start("smtp", session).and_then(|call| call.wait(limit));
+    let end = end.unwrap_or(Err(StepError::temporary("timed out".into())));
+
+    // How the session has ended counts for the recipients that it has not reached.
+    let mut why = Vec::new();
+    let mut again = Vec::new();
+    for to in recipients(mail) {
+        if let Err(error) = results.try_recv().unwrap_or_else(|_| end.clone()) {
+            why.push(error.why);
+            if !error.is_final {
+                again.push(to);
+            }
+        }
+    }
+    if why.is_empty() {
         return Ok(());
     }
 
-    // Some recipients were refused. Only those whose refusal is temporary are worth another attempt.
-    let again: Vec<&str> = refused
-        .iter()
-        .filter(|(_, error)| !error.is_final)
-        .map(|(to, _)| *to)
-        .collect();
-    let again = (!again.is_empty()).then(|| again.join(","));
-    let why: Vec<String> = refused.into_iter().map(|(_, error)| error.why).collect();
+    why.dedup();
     Err(Failure {
         why: why.join("; "),
-        again,
+        again: (!again.is_empty()).then(|| again.join(",")),
     })
 }
 
+fn recipients(mail: &Mail) -> impl Iterator<Item = &str> {
+    mail.to.split(',').filter(|to| !to.trim().is_empty())
+}
+
 /// The failure of one step of a session.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct StepError {
     why: String,
     /// Another attempt cannot succeed: a reply 5yz, or an invalid address.
@@ -137,169 +141,78 @@ impl StepError {
     fn permanent(why: String) -> StepError {
         StepError { why, is_final: true }
     }
-}
 
-impl From<String> for StepError {
-    fn from(why: String) -> StepError {
+    fn temporary(why: String) -> StepError {
         StepError { why, is_final: false }
     }
-}
 
-/// Sends a message to all recipients that the server accepts; `refused` gets the others, with one clause each.
-fn send_until<'a>(
-    server: &SmtpServer,
-    host: &str,
-    mail: &'a Mail,
-    end: Instant,
-    refused: &mut Vec<(&'a str, StepError)>,
-) -> Result<(), StepError> {
-    let stream = connect(server, end).map_err(|error| error.to_string())?;
-    let reader = stream.try_clone().map_err(|error| error.to_string())?;
-    let mut session = SmtpSession {
-        reader: BufReader::new(reader),
-        stream,
-        end,
-        step: STEP_TIMEOUT,
-    };
-    session.expect(SERVICE_READY, "the greeting")?;
-    session.command(&format!("HELO {host}"), COMPLETED)?;
-
-    let from = mailbox(&mail.from).map_err(StepError::permanent)?;
-    session.command(&format!("MAIL FROM:<{from}>"), COMPLETED)?;
-    let mut accepted = 0;
-    for to in mail.to.split(',').filter(|to| !to.trim().is_empty()) {
-        let address = mailbox(to).map_err(StepError::permanent);
-        match address.and_then(|to| session.command(&format!("RCPT TO:<{to}>"), COMPLETED)) {
-            Ok(()) => accepted += 1,
-            Err(why) => refused.push((to, why)),
+    /// `step` says what the server has replied to.
+    fn of(step: &str, error: &lettre::transport::smtp::Error) -> StepError {
+        let cause = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+        let why = match error.status() {
+            Some(code) => format!("reply to {step}: '{code} {}'", dsau_base::log::clean(&cause)),
+            None => dsau_base::log::clean(&cause).to_string(),
+        };
+        StepError {
+            why,
+            is_final: error.is_permanent(),
         }
     }
+}
 
-    // There is nobody to send to. The caller finds the reasons in `refused`.
-    if accepted == 0 {
-        let _ = session.command("QUIT", CLOSING);
-        return Ok(());
+/// Sends the result for each recipient to `results`, in their order.
+fn session(
+    server: &SmtpServer,
+    host: &ClientId,
+    mail: &Mail,
+    results: &Sender<Result<(), StepError>>,
+) -> Result<(), StepError> {
+    let address = (server.host.as_str(), server.port);
+    let mut connection = SmtpConnection::connect(address, Some(STEP_TIMEOUT), host, None, None)
+        .map_err(|error| StepError::of("the greeting", &error))?;
+
+    for to in recipients(mail) {
+        let result = deliver(&mut connection, mail, to);
+        // After the time-out nobody listens, and the remaining recipients get another attempt.
+        if results.send(result.clone()).is_err() {
+            break;
+        }
+        // Without a reply to RSET, the connection is lost or out of step.
+        if result.is_err() && connection.command("RSET\r\n").is_err() {
+            return Err(StepError::temporary("connection closed".into()));
+        }
     }
-    session.command("DATA", START_INPUT)?;
-    session.write(&encode_data(&mail.text))?;
-    session.step = MESSAGE_TIMEOUT;
-    session.expect(COMPLETED, "the message")?;
-    // The server has accepted the message; errors after that do not matter.
-    let _ = session.command("QUIT", CLOSING);
+    connection.abort();
     Ok(())
 }
 
-/// The time-out for the next system call; `None` after `end`.
-fn time_left(end: Instant, step: Duration) -> Option<Duration> {
-    let left = end.saturating_duration_since(Instant::now()).min(step);
-    (!left.is_zero()).then_some(left)
+fn deliver(connection: &mut SmtpConnection, mail: &Mail, to: &str) -> Result<(), StepError> {
+    let from = mailbox(&mail.from).map_err(StepError::permanent)?;
+    let to = mailbox(to).map_err(StepError::permanent)?;
+    for (command, wanted) in [
+        (format!("MAIL FROM:<{from}>"), Severity::PositiveCompletion),
+        (format!("RCPT TO:<{to}>"), Severity::PositiveCompletion),
+        ("DATA".into(), Severity::PositiveIntermediate),
+    ] {
+        expect(wanted, &command, connection.command(format!("{command}\r\n")))?;
+    }
+    expect(
+        Severity::PositiveCompletion,
+        "the message",
+        connection.message(&with_crlf(&mail.text)),
+    )
 }
 
-fn connect(server: &SmtpServer, end: Instant) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
-    for address in (server.host.as_str(), server.port).to_socket_addrs()? {
-        let Some(left) = time_left(end, CONNECT_TIMEOUT) else {
-            break;
-        };
-        match TcpStream::connect_timeout(&address, left) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
-        }
+fn expect(
+    wanted: Severity,
+    step: &str,
+    reply: Result<Response, lettre::transport::smtp::Error>,
+) -> Result<(), StepError> {
+    let code = reply.map_err(|error| StepError::of(step, &error))?.code();
+    if code.severity != wanted {
+        return Err(StepError::temporary(format!("reply to {step}: '{code}'")));
     }
-    Err(last)
-}
-
-struct SmtpSession {
-    stream: TcpStream,
-    reader: BufReader<TcpStream>,
-    end: Instant,
-    /// The time-out of one read or write; `end` is the deadline of the whole session.
-    step: Duration,
-}
-
-impl SmtpSession {
-    /// The time-out for the next system call. The total is limited too, so that a server cannot delay byte by byte.
-    fn left(&self) -> Result<Option<Duration>, String> {
-        time_left(self.end, self.step).map(Some).ok_or("timed out".to_string())
-    }
-
-    fn write(&mut self, mut bytes: &[u8]) -> Result<(), String> {
-        while !bytes.is_empty() {
-            let left = self.left()?;
-            let piece = &bytes[..bytes.len().min(WRITE_SIZE)];
-            let timed = self.stream.set_write_timeout(left);
-            match timed.and_then(|()| self.stream.write(piece)) {
-                Ok(0) => return Err("connection closed".to_string()),
-                Ok(count) => bytes = &bytes[count..],
-                Err(error) => timeout_or(error)?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads a line of at most `most` bytes, with its end.
-    fn line(&mut self, most: usize) -> Result<Vec<u8>, String> {
-        let mut line = Vec::new();
-        while !line.ends_with(b"\n") {
-            let left = self.left()?;
-            let timed = self.stream.set_read_timeout(left);
-            let received = match timed.and_then(|()| self.reader.fill_buf()) {
-                Ok(received) => received,
-                Err(error) => {
-                    timeout_or(error)?;
-                    continue;
-                }
-            };
-            let room = most - line.len();
-            if received.is_empty() || room == 0 {
-                return Err("connection closed, or unterminated reply".to_string());
-            }
-
-            let end = received.find_byte(b'\n').map_or(received.len(), |at| at + 1).min(room);
-            line.extend_from_slice(&received[..end]);
-            self.reader.consume(end);
-        }
-        Ok(line)
-    }
-
-    fn command(&mut self, line: &str, wanted: u16) -> Result<(), StepError> {
-        self.write(format!("{line}\r\n").as_bytes())?;
-        self.expect(wanted, line)
-    }
-
-    /// Reads a reply of one or more lines, and checks its code. `to` says what it replies to, for the error.
-    fn expect(&mut self, wanted: u16, to: &str) -> Result<(), StepError> {
-        let mut left = MAX_REPLY;
-        loop {
-            let line = self.line(left)?;
-            left -= line.len();
-            // `250-text` announces a further line; the last one is `250 text`.
-            if line.get(3) == Some(&b'-') {
-                continue;
-            }
-
-            let code = line.get(..3).and_then(|code| code.to_str().ok()?.parse::<u16>().ok());
-            return match code {
-                Some(code) if code == wanted || (code == WILL_FORWARD && wanted == COMPLETED) => Ok(()),
-                _ => {
-                    let reply = dsau_base::log::clean(&line.trim_end().to_str_lossy());
-                    Err(StepError {
-                        why: format!("reply to {to}: '{reply}'"),
-                        is_final: matches!(code, Some(500..=599)),
-                    })
-                }
-            };
-        }
-    }
-}
-
-/// Turns an I/O error into a message; `Ok` for EINTR, after which the call is repeated.
-fn timeout_or(error: io::Error) -> Result<(), String> {
-    match error.kind() {
-        io::ErrorKind::Interrupted => Ok(()),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Err("no response".to_string()),
-        _ => Err(error.to_string()),
-    }
+    Ok(())
 }
 
 /// The address in `Name <address>` or `address`. Refuses characters that could start another SMTP command.
@@ -315,35 +228,26 @@ fn mailbox(text: &str) -> Result<&str, String> {
     Ok(inner)
 }
 
-/// Encodes a message for DATA (RFC 5321, section 4.5.2): CR LF, dot-stuffing, limited lines, and the final dot.
-fn encode_data(text: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(text.len() + text.len() / 32);
-    for line in ByteSlice::lines(text) {
-        // An empty line has no chunks, but is sent as one empty piece.
-        let mut pieces = line.chunks(MAX_LINE);
-        let mut next = Some(pieces.next().unwrap_or_default());
-        while let Some(piece) = next {
-            if piece.starts_with(b".") {
-                out.push(b'.');
-            }
-            out.extend(piece.iter().map(|byte| if *byte == b'\r' { b' ' } else { *byte }));
-            out.extend_from_slice(b"\r\n");
-            next = pieces.next();
-        }
+/// The text in lines of limited length that end in CR LF, and without any other CR (RFC 5321, section 2.3.8).
+fn with_crlf(text: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    for line in text.lines() {
+        out.extend(bstr::join("\r\n", line.replace("\r", " ").chunks(MAX_LINE)));
+        out.extend(b"\r\n");
     }
-    out.extend_from_slice(b".\r\n");
     out
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
     use std::thread::{JoinHandle, spawn};
 
     use super::*;
 
-    /// A mail server for one session. It refuses the command `refuse` and returns all lines it received.
-    fn relay(refuse: &'static str) -> (SmtpServer, JoinHandle<Vec<String>>) {
+    /// A mail server for one session. It gives `refusal` as the reply to the command `refuse`, and returns all lines it received.
+    fn relay(refuse: &'static str, refusal: &'static str) -> (SmtpServer, JoinHandle<Vec<String>>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = SmtpServer::parse(&format!("127.0.0.1:{port}")).unwrap();
@@ -361,7 +265,7 @@ mod tests {
                         "250 taken"
                     }
                     _ if data => "",
-                    word if !refuse.is_empty() && word.starts_with(refuse) => "550 not here",
+                    word if !refuse.is_empty() && word.starts_with(refuse) => refusal,
                     "DATA" => {
                         data = true;
                         "354 go on"
@@ -371,6 +275,10 @@ mod tests {
                 };
 
                 heard.push(line);
+                if answer.starts_with("421") {
+                    stream.write_all(format!("{answer}\r\n").as_bytes()).unwrap();
+                    break;
+                }
                 if !answer.is_empty() {
                     stream.write_all(format!("{answer}\r\n").as_bytes()).unwrap();
                 }
@@ -383,30 +291,25 @@ mod tests {
     fn mail(text: &str) -> Mail {
         Mail {
             from: "cfengine@c1.example.com".into(),
-            to: "root@example.com, Ann <ann@example.com>".into(),
+            to: "root, Ann <ann@example.com>".into(),
             text: text.into(),
         }
     }
 
     #[test]
     fn message_arrives_with_its_dots() {
-        let (server, heard) = relay("");
-        send(&server, "c1.example.com", &mail("Subject: x\n\n.\n.two\nend\n")).unwrap();
-        let wanted = [
-            "HELO c1.example.com",
-            "MAIL FROM:<cfengine@c1.example.com>",
-            "RCPT TO:<root@example.com>",
-            "RCPT TO:<ann@example.com>",
-            "DATA",
-            "Subject: x",
-            "",
-            "..",
-            "..two",
-            "end",
-            ".",
-            "QUIT",
-        ];
-        assert_eq!(heard.join().unwrap(), wanted);
+        let (server, heard) = relay("", "");
+        send(&server, "c1.example.com", &mail("Subject: ü\n\n.\n.two\r.\nend\n")).unwrap();
+        let envelope =
+            |to| format!("MAIL FROM:<cfengine@c1.example.com>|RCPT TO:<{to}>|DATA|Subject: ü||..|..two .|end|.");
+        assert_eq!(
+            heard.join().unwrap().join("|"),
+            format!(
+                "EHLO c1.example.com|{}|{}|QUIT",
+                envelope("root"),
+                envelope("ann@example.com")
+            )
+        );
     }
 
     #[test]
@@ -415,7 +318,7 @@ mod tests {
         let server = SmtpServer::parse(&listener.local_addr().unwrap().to_string()).unwrap();
         let drip = spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            for _ in 0..100 {
+            for _ in 0..20 {
                 if stream.write_all(b"2").is_err() {
                     break;
                 }
@@ -423,52 +326,56 @@ mod tests {
             }
         });
 
-        let end = Instant::now() + Duration::from_millis(300);
-        let why = send_until(&server, "c1", &mail("x"), end, &mut Vec::new())
-            .unwrap_err()
-            .why;
-        assert!(["timed out", "no response"].contains(&why.as_str()), "{why}");
+        let failure = send_within(&server, "c1", &mail("x"), Duration::from_millis(100)).unwrap_err();
+        assert_eq!(failure.why, "timed out");
+        assert_eq!(failure.again, Some(mail("x").to));
         drip.join().unwrap();
     }
 
     #[test]
-    fn blocked_write_times_out() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let mut session = SmtpSession {
-            reader: BufReader::new(stream.try_clone().unwrap()),
-            stream,
-            end: Instant::now() + Duration::from_millis(300),
-            step: STEP_TIMEOUT,
-        };
-        let why = session.write(&vec![b'x'; 64 << 20]).unwrap_err();
-        assert!(["timed out", "no response"].contains(&why.as_str()), "{why}");
-    }
-
-    #[test]
     fn refusal_quotes_the_server() {
-        let (server, heard) = relay("MAIL");
+        let (server, heard) = relay("MAIL", "550 not here");
         let failure = send(&server, "c1.example.com", &mail("x")).unwrap_err();
         assert_eq!(
             failure.why,
             "reply to MAIL FROM:<cfengine@c1.example.com>: '550 not here'"
         );
         assert_eq!(failure.again, None);
-        assert_eq!(heard.join().unwrap().len(), 2);
+        assert!(!heard.join().unwrap().contains(&"DATA".to_string()));
     }
 
     #[test]
     fn refused_recipient_does_not_stop_the_others() {
-        let (server, heard) = relay("RCPT TO:<root");
-        let failure = send(&server, "c1", &mail("x")).unwrap_err();
-        assert_eq!(failure.why, "reply to RCPT TO:<root@example.com>: '550 not here'");
-        assert_eq!(failure.again, None);
-        assert!(heard.join().unwrap().contains(&"x".to_string()));
+        for (refusal, again) in [("550 not here", None), ("450 not now", Some("root"))] {
+            let (server, heard) = relay("RCPT TO:<root", refusal);
+            let failure = send(&server, "c1", &mail("x")).unwrap_err();
+            assert_eq!(failure.why, format!("reply to RCPT TO:<root>: '{refusal}'"));
+            assert_eq!(failure.again.as_deref(), again);
+            let heard = heard.join().unwrap().join("|");
+            assert!(
+                heard.ends_with(
+                    "<root>|RSET|MAIL FROM:<cfengine@c1.example.com>|RCPT TO:<ann@example.com>|DATA|x|.|QUIT"
+                ),
+                "{heard}"
+            );
+        }
+    }
+
+    #[test]
+    fn lost_connection_leaves_the_unserved_recipients() {
+        for (refuse, again) in [
+            ("RCPT TO:<ann", " Ann <ann@example.com>"),
+            ("RCPT TO:<root", "root, Ann <ann@example.com>"),
+        ] {
+            let (server, _) = relay(refuse, "421 closing");
+            let failure = send(&server, "c1", &mail("x")).unwrap_err();
+            assert_eq!(failure.again.as_deref(), Some(again));
+        }
     }
 
     #[test]
     fn long_lines_are_split_and_addresses_checked() {
-        let body = encode_data(&[b'x'; 3000]);
+        let body = with_crlf(&[b'x'; 3000]);
         assert!(body.split_str("\r\n").all(|line| line.len() <= MAX_LINE));
         assert_eq!(mailbox("A <a@b>"), Ok("a@b"));
         assert!(mailbox("a@b>\r\nQUIT").is_err() && mailbox("a b").is_err() && mailbox("").is_err());
