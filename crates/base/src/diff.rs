@@ -1,182 +1,75 @@
-//! Unified diffs of small texts, as lines of bytes.
-//!
-//! The texts are `a` (old) and `b` (new). They are first turned into a list of edits, one for each line, and the edits are then grouped
-//! into hunks.
+//! Unified diffs, as lines of bytes. The work is limited by size and not by a deadline, so equal input gives equal diffs on all hosts.
 
 use bstr::{BString, ByteSlice};
+use similar::{Algorithm, ChangeTag, DiffOp};
 
 /// Lines of context around a change.
 const CONTEXT: usize = 3;
-/// If more lines than this differ, whole blocks are shown instead of the smallest change.
-const MOST_EDITS: usize = 2_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Edit {
-    Same,
-    Delete,
-    Insert,
-}
+/// The most lines of both texts, from the first change to the last, that are compared. More are shown as one replaced block.
+const MAX_LINES: usize = 100_000;
 
 /// The lines of a unified diff from `old` to `new`, with their names in the header. Equal texts give no lines.
 pub fn unified(old_name: &str, new_name: &str, old: &[u8], new: &[u8]) -> Vec<BString> {
     if old == new {
         return Vec::new();
     }
-    let a: Vec<&[u8]> = old.lines_with_terminator().collect();
-    let b: Vec<&[u8]> = new.lines_with_terminator().collect();
-    let mut out = vec![
-        BString::from(format!("--- {old_name}")),
-        BString::from(format!("+++ {new_name}")),
-    ];
-    hunks(&edits(&a, &b), &a, &b, &mut out);
-    out
-}
 
-/// The edits that turn `a` into `b`. Lines that are equal at the beginning and at the end are left out of the search.
-fn edits(a: &[&[u8]], b: &[&[u8]]) -> Vec<Edit> {
-    let head = a.iter().zip(b).take_while(|(x, y)| x == y).count();
-    let tail = a[head..]
-        .iter()
-        .rev()
-        .zip(b[head..].iter().rev())
-        .take_while(|(x, y)| x == y)
-        .count();
-    let mid_a = &a[head..a.len() - tail];
-    let mid_b = &b[head..b.len() - tail];
-    let mut out = vec![Edit::Same; head];
-    out.extend(myers(mid_a, mid_b).unwrap_or_else(|| {
-        // Too many lines differ: delete the whole middle of `a`, and insert that of `b`.
-        let mut whole = vec![Edit::Delete; mid_a.len()];
-        whole.extend(vec![Edit::Insert; mid_b.len()]);
-        whole
-    }));
-    out.extend(vec![Edit::Same; tail]);
-    out
-}
-
-/// Finds the shortest list of edits (Myers, "An O(ND) Difference Algorithm"); `None` if it exceeds [`MOST_EDITS`].
-///
-/// At the point (x, y), x lines of `a` and y lines of `b` are done. A step to the right deletes a line, a step down inserts one, and
-/// equal lines are passed for free along the diagonal k = x - y. Round `d` finds how far `d` edits reach on each diagonal.
-fn myers(a: &[&[u8]], b: &[&[u8]]) -> Option<Vec<Edit>> {
-    let most = (a.len() + b.len()).min(MOST_EDITS);
-    // k can be negative, so the variable `diagonal` holds k + offset.
-    let offset = most + 1;
-    // `furthest[k + offset]` is the largest x on diagonal k. `trace` keeps these values as they were before each round.
-    let mut furthest = vec![0usize; 2 * offset + 1];
-    let mut trace = Vec::new();
-    for d in 0..=most {
-        trace.push(furthest[offset - d..=offset + d].to_vec());
-        for diagonal in (offset - d..=offset + d).step_by(2) {
-            // Come from the neighbouring diagonal that has got further: down from k + 1, or right from k - 1. The lowest and the
-            // highest diagonal of a round have only one neighbour.
-            let down =
-                diagonal == offset - d || (diagonal != offset + d && furthest[diagonal - 1] < furthest[diagonal + 1]);
-            let mut x = if down {
-                furthest[diagonal + 1]
-            } else {
-                furthest[diagonal - 1] + 1
+    let old = Vec::from_iter(old.lines_with_terminator());
+    let new = Vec::from_iter(new.lines_with_terminator());
+    let mut out = vec![format!("--- {old_name}").into(), format!("+++ {new_name}").into()];
+    for hunk in similar::group_diff_ops(operations(&old, &new), CONTEXT) {
+        out.push(
+            format!(
+                "@@ -{} +{} @@",
+                range(&hunk, DiffOp::old_range),
+                range(&hunk, DiffOp::new_range)
+            )
+            .into(),
+        );
+        for change in hunk.iter().flat_map(|operation| operation.iter_changes(&old, &new)) {
+            let sign = match change.tag() {
+                ChangeTag::Equal => b" ",
+                ChangeTag::Delete => b"-",
+                ChangeTag::Insert => b"+",
             };
-            // y = x - k, with k = diagonal - offset.
-            let mut y = (x + offset).checked_sub(diagonal)?;
-            while x < a.len() && y < b.len() && a[x] == b[y] {
-                x += 1;
-                y += 1;
-            }
-            furthest[diagonal] = x;
-            if x >= a.len() && y >= b.len() {
-                return walk_back(a.len(), b.len(), &trace, d);
+            out.push([sign, change.value().trim_suffix(b"\n")].concat().into());
+            if !change.value().ends_with(b"\n") {
+                out.push("\\ No newline at end of file".into());
             }
         }
     }
-    None
+    out
 }
 
-/// Reads the edits off the `trace` of [`myers`], from the end point (x, y) in round `last` back to the start.
-fn walk_back(mut x: usize, mut y: usize, trace: &[Vec<usize>], last: usize) -> Option<Vec<Edit>> {
-    let mut out = Vec::new();
-    for d in (1..=last).rev() {
-        let row = &trace[d];
-
-        // The row holds the diagonals from -d to d, so diagonal k has the index k + d.
-        let diagonal = (x + d).checked_sub(y)?;
-        // Repeat the choice of `myers`, to find the point from which this round came.
-        let down =
-            diagonal == 0 || (diagonal != 2 * d && row.get(diagonal.wrapping_sub(1))? < row.get(diagonal + 1)?);
-        let from = if down { diagonal + 1 } else { diagonal - 1 };
-        let from_x = *row.get(from)?;
-        let from_y = (from_x + d).checked_sub(from)?;
-
-        // Equal lines lie between the edit of this round and the current point.
-        let after_edit = if down {
-            (from_x, from_y + 1)
-        } else {
-            (from_x + 1, from_y)
-        };
-        while x > from_x && y > from_y && (x, y) != after_edit {
-            out.push(Edit::Same);
-            x -= 1;
-            y -= 1;
-        }
-        out.push(if down { Edit::Insert } else { Edit::Delete });
-        x = from_x;
-        y = from_y;
-    }
-    // Round 0 makes no edit; it only passes the equal lines at the beginning.
-    out.extend(vec![Edit::Same; x]);
-    out.reverse();
-    Some(out)
+/// The lines of a hunk in one of the texts, as `FIRST,COUNT`. They are counted from 1, and an empty range names the line before.
+fn range(hunk: &[DiffOp], side: fn(&DiffOp) -> std::ops::Range<usize>) -> String {
+    let start = hunk.first().map_or_default(side).start;
+    let count: usize = hunk.iter().map(|operation| side(operation).len()).sum();
+    format!("{},{count}", start + count.min(1))
 }
 
-/// Writes all hunks. Changes whose contexts touch or overlap share one hunk.
-fn hunks(edits: &[Edit], a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
-    let changes: Vec<usize> = (0..edits.len()).filter(|at| edits[*at] != Edit::Same).collect();
-    // `changes` holds indices into `edits`, and `next` is the first change that is in no hunk yet.
-    let mut next = 0;
-    while next < changes.len() {
-        let start = changes[next].saturating_sub(CONTEXT);
-        let mut end = changes[next] + 1;
-        while next < changes.len() && changes[next] <= end + 2 * CONTEXT {
-            end = changes[next] + 1;
-            next += 1;
-        }
-        let end = (end + CONTEXT).min(edits.len());
-        hunk(edits, start, end, a, b, out);
+fn operations(old: &[&[u8]], new: &[&[u8]]) -> Vec<DiffOp> {
+    let head = old.iter().zip(new).take_while(|(a, b)| a == b).count();
+    let from_end = old[head..].iter().rev().zip(new[head..].iter().rev());
+    let tail = from_end.take_while(|(a, b)| a == b).count();
+    let old_len = old.len() - head - tail;
+    let new_len = new.len() - head - tail;
+    if old_len + new_len <= MAX_LINES {
+        return similar::capture_diff_slices(Algorithm::Myers, old, new);
     }
-}
 
-/// Writes the header and the lines of `edits[start..end]`.
-fn hunk(edits: &[Edit], start: usize, end: usize, a: &[&[u8]], b: &[&[u8]], out: &mut Vec<BString>) {
-    // The lines of `a` are all edits but insertions, and those of `b` all but deletions.
-    let count_without = |range: &[Edit], left_out: Edit| range.iter().filter(|edit| **edit != left_out).count();
-    let mut in_a = count_without(&edits[..start], Edit::Insert);
-    let mut in_b = count_without(&edits[..start], Edit::Delete);
-    let len_a = count_without(&edits[start..end], Edit::Insert);
-    let len_b = count_without(&edits[start..end], Edit::Delete);
-
-    // The header counts lines from 1. For an empty range it names the line before.
-    let first = |at: usize, len: usize| if len == 0 { at } else { at + 1 };
-    out.push(format!("@@ -{},{len_a} +{},{len_b} @@", first(in_a, len_a), first(in_b, len_b)).into());
-
-    for edit in &edits[start..end] {
-        let (sign, line) = match edit {
-            Edit::Same => (b' ', a[in_a]),
-            Edit::Delete => (b'-', a[in_a]),
-            Edit::Insert => (b'+', b[in_b]),
-        };
-        if *edit != Edit::Insert {
-            in_a += 1;
-        }
-        if *edit != Edit::Delete {
-            in_b += 1;
-        }
-        let mut text = BString::from(vec![sign]);
-        text.extend_from_slice(line.trim_end_with(|c| c == '\n'));
-        out.push(text);
-        if !line.ends_with(b"\n") {
-            out.push("\\ No newline at end of file".into());
-        }
-    }
+    let equal = |old_index, new_index, len| DiffOp::Equal {
+        old_index,
+        new_index,
+        len,
+    };
+    let replaced = DiffOp::Replace {
+        old_index: head,
+        old_len,
+        new_index: head,
+        new_len,
+    };
+    vec![equal(0, 0, head), replaced, equal(head + old_len, head + new_len, tail)]
 }
 
 #[cfg(test)]
@@ -184,26 +77,62 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    /// Applies a diff as patch(1) does, and checks its ranges and its context.
+    fn patched(old: &str, diff: &[BString]) -> String {
+        let old = Vec::from_iter(old.lines());
+        let mut new = Vec::new();
+        let mut at = 0;
+        for hunk in diff
+            .get(2..)
+            .unwrap_or_default()
+            .chunk_by(|_, line| !line.starts_with(b"@"))
+        {
+            let numbers = hunk[0].to_str().unwrap().split(|c: char| !c.is_ascii_digit());
+            let numbers: Vec<usize> = numbers.filter_map(|number| number.parse().ok()).collect();
+            let start = numbers[0] - numbers[1].min(1);
+            new.extend(&old[at..start]);
+            assert_eq!(new.len(), numbers[2] - numbers[3].min(1));
+
+            let lines = hunk[1..].iter().map(|line| line.to_str().unwrap());
+            let side = |sign| Vec::from_iter(lines.clone().filter_map(|line| line.strip_prefix([' ', sign])));
+            at = start + numbers[1];
+            assert_eq!(side('-'), old[start..at]);
+            assert_eq!(side('+').len(), numbers[3]);
+            new.extend(side('+'));
+        }
+        new.extend(&old[at..]);
+        new.iter().map(|line| format!("{line}\n")).collect()
+    }
+
+    #[test]
+    fn lines_keep_their_bytes() {
+        let diff = unified("a", "b", b"1\r2\r\n\xfc\n", b"1\r2\r\n\xe4");
+        let expected = b"--- a|+++ b|@@ -1,2 +1,2 @@| 1\r2\r|-\xfc|+\xe4|\\ No newline at end of file";
+        assert_eq!(bstr::join("|", diff).as_bstr(), expected.as_bstr());
+    }
+
+    #[test]
+    fn limit_counts_the_lines_between_the_changes() {
+        let same: String = (0..MAX_LINES).map(|number| format!("{number}\n")).collect();
+        let diff = |old: String, new: String| {
+            let diff = unified("a", "b", old.as_bytes(), new.as_bytes());
+            assert!(patched(&old, &diff) == new);
+            diff.len() - 3
+        };
+        assert_eq!(
+            diff(format!("{same}a\n{same}"), format!("{same}b\n{same}")),
+            2 + 2 * CONTEXT
+        );
+        assert_eq!(
+            diff(format!("a\n{same}a\n"), format!("b\n{same}b\n")),
+            2 * (MAX_LINES + 2)
+        );
+    }
+
     proptest! {
         #[test]
-        fn edits_turn_the_old_lines_into_the_new_ones(
-            a in proptest::collection::vec(0u8..4, 0..30),
-            b in proptest::collection::vec(0u8..4, 0..30),
-        ) {
-            let lines = |bytes: &[u8]| bytes.iter().map(|byte| vec![*byte]).collect::<Vec<_>>();
-            let (a, b) = (lines(&a), lines(&b));
-            let (a, b): (Vec<&[u8]>, Vec<&[u8]>) = (a.iter().map(|x| &x[..]).collect(), b.iter().map(|x| &x[..]).collect());
-            let (mut from, mut result) = (a.iter(), Vec::new());
-            let mut fresh = b.iter();
-            for edit in edits(&a, &b) {
-                match edit {
-                    Edit::Same => { result.push(*from.next().unwrap()); fresh.next(); }
-                    Edit::Delete => { from.next(); }
-                    Edit::Insert => result.push(*fresh.next().unwrap()),
-                }
-            }
-            prop_assert_eq!(result, b);
-            prop_assert!(from.next().is_none());
+        fn diff_turns_the_old_text_into_the_new(old in "([abc]\n){0,40}", new in "([abcd]\n){0,40}") {
+            prop_assert_eq!(patched(&old, &unified("a", "b", old.as_bytes(), new.as_bytes())), new);
         }
     }
 }
