@@ -5,7 +5,20 @@ use std::io;
 
 use bstr::{BString, ByteSlice};
 
-use crate::fan::tar::{BLOCK, field};
+use crate::fan::tar::BLOCK;
+
+/// Where the fields are in a header block; see tar(5).
+mod field {
+    use std::ops::Range;
+
+    pub const PATH: Range<usize> = 0..100;
+    pub const MODE: Range<usize> = 100..108;
+    pub const SIZE: Range<usize> = 124..136;
+    pub const MTIME: Range<usize> = 136..148;
+    pub const CHECKSUM: Range<usize> = 148..156;
+    pub const KIND: usize = 156;
+    pub const LINK: Range<usize> = 157..257;
+}
 
 /// The size of a record, in bytes. The end of the archive is padded to a whole one.
 const RECORD: u64 = 10240;

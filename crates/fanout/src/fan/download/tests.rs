@@ -136,23 +136,17 @@ fn unreadable_file_is_named() {
 
 /// An archive of these members: kind, path, link, content.
 fn archive(members: &[(u8, &str, &str, &str)]) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let mut builder = ::tar::Builder::new(Vec::new());
     for (kind, path, link, content) in members {
-        let entry = tar::Header {
-            path: path.as_bytes().as_bstr(),
-            kind: *kind,
-            link: link.as_bytes().as_bstr(),
-            mode: 0o6777,
-            owner: (0, "root"),
-            group: (0, "root"),
-            size: content.len() as u64,
-            mtime: 1,
-        };
-        tar::header(&mut bytes, &entry).unwrap();
-        bytes.extend_from_slice(content.as_bytes());
-        tar::pad(&mut bytes, content.len() as u64).unwrap();
+        let mut header = tar::header(::tar::EntryType::new(*kind), 0o6777, content.len() as u64);
+        // `set_path` would refuse the hostile ones.
+        header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
+        header.set_link_name_literal(link).unwrap();
+        header.set_mtime(1);
+        header.set_cksum();
+        builder.append(&header, content.as_bytes()).unwrap();
     }
-    tar::end(&mut bytes).unwrap();
+    let mut bytes = builder.into_inner().unwrap();
     bytes.resize(bytes.len().next_multiple_of(10240), 0);
     bytes
 }

@@ -8,6 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use ::tar::EntryType;
 use bstr::{BString, ByteSlice};
 
 use super::file_list::{BUFFER, FileEntry, FileKind, FileList};
@@ -128,7 +129,7 @@ impl ArchiveCache {
         }
         Self::script_file(&mut trailer, b"m", &manifest, format)?;
         match format {
-            Format::Tar => tar::end(&mut trailer)?,
+            Format::Tar => trailer.extend(tar::END),
             Format::Plain { .. } => trailer.extend_from_slice(plain_archive::END),
         }
 
@@ -216,9 +217,8 @@ impl ArchiveCache {
             }
 
             if format == Format::Tar {
-                let mut pad = Vec::new();
-                tar::pad(&mut pad, size)?;
-                self.append(&pad)?;
+                let padding = size.next_multiple_of(tar::BLOCK as u64) - size;
+                self.append(&tar::END[..padding as usize])?;
             }
             digest = sum.finish();
         }
@@ -233,25 +233,20 @@ impl ArchiveCache {
     fn tar_header(&mut self, entry: &FileEntry, size: u64) -> io::Result<Vec<u8>> {
         let path = BString::from([b"d/", entry.path.as_bytes()].concat());
         let (kind, link) = match &entry.kind {
-            FileKind::File | FileKind::Large(..) => (b'0', b"".as_bstr()),
-            FileKind::Dir => (b'5', b"".as_bstr()),
-            FileKind::Link(to) => (b'2', to.as_bstr()),
-            FileKind::Fifo => (b'6', b"".as_bstr()),
+            FileKind::File | FileKind::Large(..) => (EntryType::Regular, b"".as_bstr()),
+            FileKind::Dir => (EntryType::Directory, b"".as_bstr()),
+            FileKind::Link(to) => (EntryType::Symlink, to.as_bstr()),
+            FileKind::Fifo => (EntryType::Fifo, b"".as_bstr()),
         };
         let (user, group) = self.owner(entry.uid, entry.gid);
-        let mut bytes = Vec::new();
-        let header = tar::Header {
-            path: path.as_bstr(),
-            kind,
-            link,
-            mode: entry.mode,
-            owner: (entry.uid, &user),
-            group: (entry.gid, &group),
-            size,
-            mtime: entry.seconds(),
-        };
-        tar::header(&mut bytes, &header)?;
-        Ok(bytes)
+        let mut header = tar::header(kind, entry.mode, size);
+        header.set_mtime(entry.seconds());
+        header.set_uid(entry.uid.into());
+        header.set_gid(entry.gid.into());
+        // A name that is too long for its field is left out, so the host uses the number.
+        let _ = header.set_username(&user);
+        let _ = header.set_groupname(&group);
+        tar::member(header, path.as_bstr(), link, &[])
     }
 
     /// User and group by name; empty for an id without a name.
@@ -274,18 +269,7 @@ impl ArchiveCache {
             return to.write_all(bytes);
         }
 
-        let entry = tar::Header {
-            path: name.as_bstr(),
-            kind: b'0',
-            link: b"".as_bstr(),
-            mode: 0o600,
-            owner: (0, ""),
-            group: (0, ""),
-            size: bytes.len() as u64,
-            mtime: 0,
-        };
-        tar::header(to, &entry)?;
-        to.write_all(bytes)?;
-        tar::pad(to, bytes.len() as u64)
+        let header = tar::header(EntryType::Regular, 0o600, bytes.len() as u64);
+        to.write_all(&tar::member(header, name.as_bstr(), b"".as_bstr(), bytes)?)
     }
 }
