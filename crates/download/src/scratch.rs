@@ -2,13 +2,13 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read, Seek};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown};
+use std::path::PathBuf;
 
 use nix::unistd::{User, geteuid};
+use tempfile::TempDir;
 
-use dsau_base::sys::{clock, lock};
-use dsau_base::text::error_text;
+use dsau_base::sys::lock;
 
 const PREFIX: &str = "dsau-download.";
 const WORK: &str = "work";
@@ -21,23 +21,16 @@ pub(crate) fn top() -> PathBuf {
         .unwrap_or("/var/tmp".into())
 }
 
-fn create<T>(make: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-    let path = top().join(format!("{PREFIX}{}.{}", nix::unistd::gettid(), clock::now()));
-    make(&path)
-        .map_err(|error| io::Error::other(format!("cannot write to {}: {}", top().display(), error_text(&error))))
+fn cannot_write(error: io::Error) -> io::Error {
+    // `tempfile` appends the error number and the random name.
+    let why = error.to_string();
+    let why = why.split(" (os error ").next().unwrap_or_default();
+    io::Error::other(format!("cannot write to {}: {why}", top().display()))
 }
 
 /// Creates a temporary file without a name, so not even a killed process leaves it behind.
 pub(crate) fn unnamed_file() -> io::Result<File> {
-    create(|path| {
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?;
-        fs::remove_file(path).map(|()| file)
-    })
+    tempfile::tempfile_in(top()).map_err(cannot_write)
 }
 
 /// Another descriptor, at the start of the file. Both share their position.
@@ -55,7 +48,7 @@ pub(crate) fn beginning(file: &File) -> io::Result<Vec<u8>> {
 
 /// A private directory, which is removed when this value is dropped.
 pub(crate) struct ScratchDir {
-    outer: PathBuf,
+    outer: TempDir,
     /// A directory that is not locked is that of a killed process.
     _lock: File,
 }
@@ -79,32 +72,29 @@ impl ScratchDir {
             }
         }
 
-        create(|outer| {
-            DirBuilder::new().mode(0o700).create(outer)?;
-            let file = File::open(outer)?;
-            lock::exclusive(&file)?;
-            file.set_permissions(Permissions::from_mode(0o711))?;
-            let dir = ScratchDir {
-                outer: outer.into(),
-                _lock: file,
-            };
-            DirBuilder::new().mode(0o700).create(dir.path())?;
-            chown(
-                dir.path(),
-                owner.map(|user| user.uid.as_raw()),
-                owner.map(|user| user.gid.as_raw()),
-            )?;
-            Ok(dir)
-        })
+        Self::create(owner).map_err(cannot_write)
+    }
+
+    fn create(owner: Option<&User>) -> io::Result<ScratchDir> {
+        let outer = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(top())?;
+        let file = File::open(&outer)?;
+        lock::exclusive(&file)?;
+        file.set_permissions(Permissions::from_mode(0o711))?;
+
+        let dir = ScratchDir { outer, _lock: file };
+        DirBuilder::new().mode(0o700).create(dir.path())?;
+        chown(
+            dir.path(),
+            owner.map(|user| user.uid.as_raw()),
+            owner.map(|user| user.gid.as_raw()),
+        )?;
+        Ok(dir)
     }
 
     pub fn path(&self) -> PathBuf {
-        self.outer.join(WORK)
-    }
-}
-
-impl Drop for ScratchDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.outer);
+        self.outer.path().join(WORK)
     }
 }

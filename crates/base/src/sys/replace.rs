@@ -6,9 +6,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Attempts at a free temporary name before giving up.
-const TRIES: u32 = 64;
-
 /// Writes a new file beside `path`, syncs it and renames it over the old one. An existing file keeps its mode and owner; a
 /// new one gets `mode`. A symbolic link at `path` is followed, so it stays a link.
 ///
@@ -27,24 +24,25 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
         Err(e) => return Err(e),
     };
 
-    let (temp, mut file) = create_temporary(&path)?;
-    let mut fill_and_rename = || {
-        file.write_all(bytes)?;
-        if let Some(old) = &old {
-            let new = file.metadata()?;
-            if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
-                std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
-            }
+    // Unlike `tempfile_in`, this leaves the error of the system as it is.
+    let create = |temp: &Path| OpenOptions::new().write(true).create_new(true).mode(0o600).open(temp);
+    let mut temp = tempfile::Builder::new()
+        .prefix(".dsau.")
+        .suffix(".new")
+        .make_in(parent_dir(&path), create)?;
+    let file = temp.as_file_mut();
+    file.write_all(bytes)?;
+    if let Some(old) = &old {
+        let new = file.metadata()?;
+        if (new.uid(), new.gid()) != (old.uid(), old.gid()) {
+            std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
         }
-        let mode = old.as_ref().map_or(mode, |old| old.mode() & 0o7777);
-        file.set_permissions(fs::Permissions::from_mode(mode))?;
-        file.sync_all()?;
-        fs::rename(&temp, &path)
-    };
-    if let Err(error) = fill_and_rename() {
-        let _ = fs::remove_file(&temp);
-        return Err(error);
     }
+    let mode = old.map_or(mode, |old| old.mode() & 0o7777);
+    file.set_permissions(fs::Permissions::from_mode(mode))?;
+    file.sync_all()?;
+
+    temp.persist(&path)?;
     File::open(parent_dir(&path))?.sync_all()
 }
 
@@ -67,29 +65,6 @@ fn parent_dir(path: &Path) -> PathBuf {
         Some(dir) if !dir.as_os_str().is_empty() => dir.to_path_buf(),
         _ => PathBuf::from("."),
     }
-}
-
-/// A new private file in the same directory.
-fn create_temporary(path: &Path) -> io::Result<(PathBuf, File)> {
-    let name = path
-        .file_name()
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no file name"))?;
-    for n in 0..TRIES {
-        let mut temp = std::ffi::OsString::from(".");
-        temp.push(name);
-        temp.push(format!(".{}-{n}.new", std::process::id()));
-        let temp = parent_dir(path).join(temp);
-        match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp) {
-            Ok(file) => return Ok((temp, file)),
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(e) => return Err(e),
-        }
-    }
-
-    Err(io::Error::new(
-        io::ErrorKind::AlreadyExists,
-        "no unused temporary file name available",
-    ))
 }
 
 #[cfg(test)]

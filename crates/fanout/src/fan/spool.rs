@@ -1,36 +1,12 @@
 //! Data in an unnamed temporary file, which vanishes with the process.
 
-use std::collections::hash_map::RandomState;
-use std::fs::{File, OpenOptions};
-use std::hash::{BuildHasher, Hasher};
+use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
-/// Opens a file without a name. Where the file system or the kernel has no O_TMPFILE, the file has a name for a moment.
-fn unnamed_file(dir: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).mode(0o600);
-    let unnamed = options.clone().custom_flags(nix::libc::O_TMPFILE).open(dir);
-    // EISDIR is the answer of kernels that do not know the flag, see open(2).
-    let is_unsupported = |error: &io::Error| {
-        matches!(
-            error.raw_os_error(),
-            Some(nix::libc::EOPNOTSUPP | nix::libc::EISDIR | nix::libc::EINVAL)
-        )
-    };
-    if !unnamed.as_ref().is_err_and(is_unsupported) {
-        return unnamed;
-    }
-
-    // The keys of the standard hasher are random for each call.
-    let random = RandomState::new().build_hasher().finish();
-    let path = dir.join(format!(".dsau-{}-{random:016x}", std::process::id()));
-    let file = options.create_new(true).open(&path)?;
-    std::fs::remove_file(&path)?;
-    Ok(file)
-}
+use tempfile::tempfile_in;
 
 /// An unnamed file in `TMPDIR`, `/var/tmp` or `/tmp`. It is written once, and then read by many at the same time.
 #[derive(Debug)]
@@ -41,16 +17,10 @@ pub struct Spool {
 impl Spool {
     /// An empty spool.
     pub fn new() -> io::Result<Self> {
-        let tmpdir = std::env::var_os("TMPDIR").map(PathBuf::from);
-        let dirs = tmpdir.iter().map(PathBuf::as_path);
-        let mut last_error = io::Error::from(io::ErrorKind::NotFound);
-        for dir in dirs.chain([Path::new("/var/tmp"), Path::new("/tmp")]) {
-            match unnamed_file(dir) {
-                Ok(file) => return Ok(Spool { file }),
-                Err(error) => last_error = error,
-            }
-        }
-        Err(last_error)
+        let file = tempfile_in(std::env::var_os("TMPDIR").unwrap_or("/var/tmp".into()))
+            .or_else(|_| tempfile_in("/var/tmp"))
+            .or_else(|_| tempfile_in("/tmp"))?;
+        Ok(Spool { file })
     }
 
     /// An empty spool that never reaches a disk (memfd_create(2)): for passwords.
@@ -134,7 +104,7 @@ mod tests {
         let path = dir.path().to_path_buf();
         let write = move || {
             seccompiler::apply_filter(&filter).unwrap();
-            let mut file = unnamed_file(&path).unwrap();
+            let mut file = tempfile_in(&path).unwrap();
             file.write_all(b"text").unwrap();
             let mut text = String::new();
             Spool { file }.reader().unwrap().read_to_string(&mut text).unwrap();
