@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `blocks` | counts how deep a handlebars template is nested |
 //! | `conditions` | the blocks `if`, `unless` and `with` |
+//! | `leniency` | superfluous `../`, and `elseif` |
 //! | `handlebars` | renders handlebars |
 //! | `golden`, `typed` | the templates of golden files; their data and helpers |
 //! | `arithmetic` | the numbers of the helpers that compute |
@@ -21,6 +22,7 @@ mod conditions;
 mod examined;
 mod golden;
 mod handlebars;
+mod leniency;
 mod mistakes;
 mod partials;
 mod scan;
@@ -272,6 +274,58 @@ mod tests {
     }
 
     #[test]
+    fn conditions_and_levels() {
+        let json = serde_json::json!({"a": "x", "zero": 0, "empty": {}, "list": ["p", "q"]});
+        let mut values = Values::default();
+        values.merge(json.clone()).unwrap();
+        let mut data = Data::default();
+        for (name, value) in json.as_object().unwrap() {
+            data.set(name, value.clone());
+        }
+
+        for (text, expected) in [
+            ("{{#if empty}}y{{else}}n{{/if}}{{#unless empty}}n{{/unless}}", "nn"),
+            (
+                "{{#with empty}}y{{else}}n{{/with}}{{#with zero}}y{{else}}n{{/with}}",
+                "nn",
+            ),
+            (
+                "{{#each list}}{{#with this}}{{../../a}}{{@index}}{{/with}}{{/each}}",
+                "x0x1",
+            ),
+            ("{{#with list as |l|}}{{l.[1]}}{{/with}}", "q"),
+            ("{{#if ../a}}{{../a}}{{/if}}{{#if (eq ../a 'x')}}y{{/if}}", "xy"),
+            (
+                "{{#each list}}{{../a}}{{/each}}{{#each empty}}{{else}}{{../a}}{{/each}}",
+                "xxx",
+            ),
+            (
+                "{{#each list as |e|}}{{#each ../list}}{{../e}}{{/each}}{{this.e}}{{/each}}",
+                "pppqqq",
+            ),
+        ] {
+            let plain = render(Language::Handlebars, "t", text.as_bytes(), &values);
+            assert_eq!(plain.unwrap().as_bstr(), expected, "{text}");
+            let golden = GoldenTemplate::compile("t", text.as_bytes()).unwrap().render(&data);
+            assert_eq!(golden.unwrap().as_bstr(), expected, "{text}");
+        }
+
+        let error = render(Language::Handlebars, "t", b"{{#if zero}}\n{{elseif a}}{{/if}}", &values).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "t:2:1: invalid handlebars syntax: write 'else if' as two words"
+        );
+    }
+
+    #[test]
+    fn key_in_a_list_is_that_of_the_rule() {
+        let mut data = Data::default();
+        data.set_element("sites", Some("shop"), serde_json::json!({"aliases": ["www"]}));
+        let template = GoldenTemplate::compile("t", b"{{#each aliases}}{{this}}.{{@key}}{{/each}}").unwrap();
+        assert_eq!(template.render(&data).unwrap(), b"www.shop");
+    }
+
+    #[test]
     fn large_handlebars_template_has_right_lines() {
         let values = values(&[("a", "x")]);
         let go = |text: &str| {
@@ -368,7 +422,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn text_without_tokens_is_unchanged(text in "[^<]{0,80}") {
+        fn text_without_tokens_is_unchanged(text in "[^<\0]{0,80}") {
             prop_assert_eq!(tokens_of(&text, &Values::default()).unwrap(), text);
         }
 

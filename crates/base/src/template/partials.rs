@@ -10,6 +10,7 @@ use handlebars::{
 };
 
 use super::blocks::MAX_DEPTH;
+use super::leniency;
 
 /// The helpers that are called at the beginning and at the end of each partial. A template cannot use these names itself, because they
 /// have blanks.
@@ -39,6 +40,7 @@ pub(super) fn register(
     adapt: &mut dyn FnMut(&mut Template),
 ) -> Result<(), TemplateError> {
     let mut template = Template::compile_with_name(text, name.to_string())?;
+    leniency::apply(&mut template, text, &mut Vec::new())?;
     adapt(&mut template);
     let calls = (call(BEGIN)?, call(END)?);
     wrap_partials(&mut template, &calls);
