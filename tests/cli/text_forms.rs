@@ -21,8 +21,8 @@ const SITE: &[(&str, &str)] = &[
         copy:\n $(master_files) dest=/ classdirs=true server=master\nimport:\n cf.groups\n"),
     ("inputs/cf.groups", "# groups\nclasses:\n app = ( web1 web2 )\n"),
     ("inputs/cfrun.hosts", "# hosts\nweb1\nweb2\n"),
-    ("values/all.toml", "# values\ntown = \"Köln\"\n"),
-    ("roles/app/role.toml", "# role\nversion = \"1\"\n[values.port]\ndefault = 80\n"),
+    ("values/all.toml", "# values\ntown = \"Köln\"\napp.port = 80\n"),
+    ("roles/app/role.toml", "# role\nversion = \"1\"\n[values.port]\ntype = \"integer\"\nmax = 100\n"),
 ];
 
 /// The name of each form, its bytes, and the message if it is refused.
@@ -88,6 +88,14 @@ fn files_of_a_site() {
                 let rendered = fs::read_to_string(dir.path().join("out").join(host).join("etc/app"));
                 assert_eq!(rendered.unwrap(), "Köln 80", "{file}, {form}");
             }
+
+            // The limit of role.toml holds.
+            write(&site.join("values/web1.toml"), b"app.port = 101");
+            fs::remove_dir_all(dir.path().join("out")).unwrap();
+            check
+                .assert()
+                .failure()
+                .stderr(contains("app.port").and(contains("100")));
         }
     }
 }
@@ -120,7 +128,7 @@ fn lists_of_fan_out() {
         let file = dir.path().join("list");
         write(&file, &bytes);
         let mut by_option = hosts.tool("chosts");
-        by_option.arg(format!("^{}", file.display()));
+        by_option.arg("-e").arg(format!("^{}", file.display()));
         let mut by_variable = hosts.tool("cexec");
         by_variable.env("WCOLL", &file).arg("-q");
 
@@ -128,7 +136,7 @@ fn lists_of_fan_out() {
             let run = tool.assert().append_context("form", form);
             match message {
                 Some(message) => is_refused(run, "list", message),
-                None => drop(run.success().stdout(contains("web[1-3]\n"))),
+                None => drop(run.success().stdout("web1\nweb2\nweb3\n")),
             }
         }
     }

@@ -84,7 +84,7 @@ const MISTAKES: [(&str, &str, &str); 26] = [
         "cannot change the name of the cluster",
     ),
     ("C", "d", "CLUSTER_NAME is missing"),
-    ("C", "s/^CLUSTER_NAME.*/&\\x00/", "not a UTF-8 text file"),
+    ("C", "s/^CLUSTER_NAME.*/&\\x00/", "the text contains a NUL byte"),
     ("P", "s/^RUN_SCRIPT .*//", "RUN_SCRIPT is missing"),
     (
         "P",

@@ -381,7 +381,6 @@ fn host_files_of_other_systems_are_read() {
         "\u{feff}n1\r\nn2 # two\r\n".as_bytes(),
         "n1,\u{a0}n\u{ad}2\u{200b}\n".as_bytes(),
         "n[1\u{2013}2]".as_bytes(),
-        b"n1\rn2\r",
         &utf16,
     ] {
         let set = expand_lines(bytes, "f", &mut TextOnly).unwrap();

@@ -66,8 +66,7 @@ pub(super) fn entries(file: &str, bytes: &[u8]) -> (Vec<Entry>, Vec<Problem>) {
         (Vec::new(), vec![problem.with_hint(Some(hint))])
     };
     let text = match text::read(bytes) {
-        Ok(text) if !text.contains(&0) => text,
-        Ok(_) => return not_text(problem(&pos(0, 0), "not a UTF-8 text file")),
+        Ok(text) => text,
         Err(error) => return not_text(problem(&pos(error.line() - 1, 0), error.to_string())),
     };
 

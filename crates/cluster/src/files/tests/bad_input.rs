@@ -215,17 +215,16 @@ fn password_cut_off_by_a_comment() {
 fn file_that_is_no_text() {
     let damaged: Vec<u8> = CLUSTER_FILE.encode_utf16().flat_map(u16::to_le_bytes).skip(1).collect();
     let hint = "(save it as plain text in UTF-8, or convert it with iconv(1))";
+    let nul =
+        "c:1:1: the text contains a NUL byte, as UTF-32 and UTF-16 without a byte-order mark do; save it as UTF-8";
     for (bytes, sentence) in [
-        (&b"CLUSTER_NAME\0alpha"[..], "c:1:1: not a UTF-8 text file"),
-        (
-            &b"\xff\xfe\0\0C\0\0\0"[..],
-            "c:1:1: the text is UTF-32; save it as UTF-8",
-        ),
+        (&b"CLUSTER_NAME\0alpha"[..], nul),
+        (&b"\xff\xfe\0\0C\0\0\0"[..], nul),
         (
             &b"\xff\xfea\0\n\0\0\xd8"[..],
             "c:2:1: invalid UTF-16 sequence; save it as UTF-8",
         ),
-        (&damaged, "c:1:1: not a UTF-8 text file"),
+        (&damaged, nul),
     ] {
         assert_eq!(
             said(&read_cluster("c", bytes).unwrap_err()),

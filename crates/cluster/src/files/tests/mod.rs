@@ -69,11 +69,9 @@ fn cluster_file_is_read() {
 fn file_may_be_utf_16() {
     let plain = cluster(CLUSTER_FILE).config;
     for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
-        for mark in ["", "\u{feff}"] {
-            let text = format!("{mark}{}", CLUSTER_FILE.replace('\n', "\r\n"));
-            let text: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
-            assert_eq!(read_cluster("c", &text).unwrap().config, plain);
-        }
+        let text = format!("\u{feff}{}", CLUSTER_FILE.replace('\n', "\r\n"));
+        let text: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
+        assert_eq!(read_cluster("c", &text).unwrap().config, plain);
     }
 }
 
