@@ -141,6 +141,8 @@ fn kill_expired(file: &mut File, pid: i32) -> Result<bool, SchedError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use std::fs;
     use std::os::unix::process::CommandExt;
 
@@ -190,10 +192,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("lock");
         let guard = RunLock::take(&path, 1000, false).unwrap();
-        assert!(matches!(
+        assert_matches!(
             busy(RunLock::take(&path, 1001, true)),
             RunLockError::Running { seconds: 1, .. }
-        ));
+        );
         drop(guard);
         assert_eq!(busy(again(&path, 1289, false)), RunLockError::TooSoon(289));
         assert!(again(&path, 1289, true).is_ok());
@@ -219,10 +221,7 @@ mod tests {
         while !fs::read_to_string(&path).is_ok_and(|text| text.ends_with('\n')) {
             std::thread::sleep(Duration::from_millis(10));
         }
-        assert!(matches!(
-            busy(RunLock::take(&path, 1500, false)),
-            RunLockError::Running { .. }
-        ));
+        assert_matches!(busy(RunLock::take(&path, 1500, false)), RunLockError::Running { .. });
 
         let pid = i32::try_from(hung.id()).unwrap();
         let taker = std::thread::spawn(move || RunLock::take(&path, 1000 + EXPIRE_AFTER, false));

@@ -65,7 +65,7 @@ impl Host {
     }
 
     pub(super) fn from_parts(parts: &HostParts<'_>) -> Result<Self, InvalidHost> {
-        let name = match parts.name.strip_prefix('[').and_then(|n| n.strip_suffix(']')) {
+        let name = match parts.name.strip_circumfix('[', ']') {
             Some(inside) if is_ipv6(inside) => inside,
             _ => parts.name,
         };

@@ -315,7 +315,7 @@ impl<'a> Expander<'a> {
 
             let line = line.split(|&b| b == b'#').next().unwrap_or_default();
             let text = std::str::from_utf8(line).map_err(|_| {
-                let hint = text::hint(line).map_or(String::new(), |hint| format!(": {hint}"));
+                let hint = text::hint(line).map_or_default(|hint| format!(": {hint}"));
                 place(number, ListError::new(format!("a host name is not UTF-8 text{hint}")))
             })?;
             self.line(text, selection, &|e| place(number, e))?;

@@ -29,6 +29,6 @@ pub fn unfolded(list: &str) -> Vec<Host> {
     // Only a list with a user, a port or an IPv6 address needs the full parser.
     match (list.contains([':', '@']), Pattern::parse(list)) {
         (false, Ok(pattern)) => pattern.names().into_iter().map(named).collect(),
-        _ => expand(list).map(|set| set.into_iter().collect()).unwrap_or_default(),
+        _ => expand(list).map_or_default(|set| set.into_iter().collect()),
     }
 }

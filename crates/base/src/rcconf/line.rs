@@ -229,7 +229,7 @@ fn is_blank_rest(raw: &[u8]) -> bool {
 }
 
 fn look_alike_error(found: Option<LookAlike>) -> String {
-    let what = found.map_or(String::new(), |found| found.to_string());
+    let what = found.map_or_default(|found| found.to_string());
     format!("the value contains {what}; if this is intended, enclose the value in plain quotes: \"...\"")
 }
 

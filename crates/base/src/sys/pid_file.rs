@@ -124,6 +124,8 @@ fn is_own_process(pid: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -149,7 +151,7 @@ mod tests {
             assert!(lock::try_exclusive(&stranger).unwrap());
             let ours = PidFile::take(&path).unwrap();
             assert_eq!(fs::metadata(ours.path()).unwrap().mode() & 0o777, 0o600);
-            assert!(matches!(PidFile::take(&path), Err(PidFileError::Running(_))));
+            assert_matches!(PidFile::take(&path), Err(PidFileError::Running(_)));
         }
     }
 
@@ -161,6 +163,6 @@ mod tests {
         fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
         let daemon = File::open(&path).unwrap();
         assert!(lock::try_exclusive(&daemon).unwrap());
-        assert!(matches!(PidFile::take(&path), Err(PidFileError::Running(_))));
+        assert_matches!(PidFile::take(&path), Err(PidFileError::Running(_)));
     }
 }

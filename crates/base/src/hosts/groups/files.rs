@@ -121,7 +121,7 @@ impl GroupFiles {
             let skipped_above = std::mem::take(&mut skipped);
             let begins_group = !line.starts_with(b" ") && !line.starts_with(b"\t");
             let decoded = std::str::from_utf8(&line).map_err(|_| {
-                let hint = text::hint(&line).map_or(String::new(), |hint| format!(": {hint}"));
+                let hint = text::hint(&line).map_or_default(|hint| format!(": {hint}"));
                 invalid(format!("a group is not UTF-8 text{hint}"))
             });
             // The result is the name of the group that this line begins, or `None` if the line continues a group.
