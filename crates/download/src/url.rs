@@ -205,7 +205,7 @@ fn sha256(file: &File) -> std::io::Result<String> {
     let mut buffer = vec![0; 128 << 10];
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(hasher.finish().map(|byte| format!("{byte:02x}")).concat()),
+            0 => return Ok(dsau_base::digest::hex(&hasher.finish())),
             read => hasher.update(&buffer[..read]),
         }
     }

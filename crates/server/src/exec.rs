@@ -132,8 +132,7 @@ pub fn with_launcher(launcher: &[BString], env: &[(OsString, OsString)], argv: V
 
 /// A random word for the lines of a report, see [`PUSHED`](dsau_base::sys::process::PUSHED).
 pub fn report_mark() -> String {
-    use std::hash::{BuildHasher, RandomState};
-    let random = || RandomState::new().hash_one(std::process::id());
+    let random = dsau_base::sys::random;
     format!("report-{:016x}{:016x}", random(), random())
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Read};
 
 use clap::{ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 
@@ -371,8 +370,7 @@ fn arrange(options: &Options, set: HostSet) -> Result<Vec<Host>, Fail> {
     }
 
     if let Some(wanted) = options.pick {
-        list = pick(list, wanted as usize)
-            .map_err(|e| Fail::new(Exit::Internal, "cannot get random numbers").because(e))?;
+        list = pick(list, wanted as usize);
     }
     Ok(list)
 }
@@ -496,20 +494,17 @@ pub fn split(list: &[Host], n: usize) -> Vec<&[Host]> {
 }
 
 /// Picks hosts at random with equal probability and keeps their order.
-pub fn pick(list: Vec<Host>, wanted: usize) -> io::Result<Vec<Host>> {
-    let mut random = io::BufReader::new(std::fs::File::open("/dev/urandom")?);
+pub fn pick(list: Vec<Host>, wanted: usize) -> Vec<Host> {
     let mut left = list.len() as u64;
     let mut wanted = wanted as u64;
     let mut picked = Vec::new();
     for host in list {
         // Selection sampling: each host is taken with probability wanted/left.
-        let mut bytes = [0; 16];
-        random.read_exact(&mut bytes)?;
-        if u128::from_le_bytes(bytes) % u128::from(left) < u128::from(wanted) {
+        if dsau_base::sys::random() % left < wanted {
             picked.push(host);
             wanted -= 1;
         }
         left -= 1;
     }
-    Ok(picked)
+    picked
 }

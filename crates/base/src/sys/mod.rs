@@ -43,6 +43,15 @@ pub use paths::Paths;
 pub use process_group::spawn_group;
 pub use replace::{replace, replace_link};
 
+/// A number that nobody can predict.
+#[expect(
+    clippy::expect_used,
+    reason = "without random numbers, every hash map of the standard library panics too"
+)]
+pub fn random() -> u64 {
+    getrandom::u64().expect("the kernel has random numbers")
+}
+
 /// The name of the systemd drop-in by which a cluster package claims a unit. It sorts after those of the administrator.
 pub const PACKAGE_DROP_IN: &str = "zz-dsau-package.conf";
 /// The file in the agent's state of a service that marks a change which the owner of its package has not tried. It names the package.

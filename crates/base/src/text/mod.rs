@@ -3,6 +3,7 @@
 //!
 //! * A reader of configuration calls [`read`]: UTF-8 or an 8-bit code page without byte-order mark, lines that end in `\n`.
 //!   Lines and, in UTF-8, columns stay those of the file. [`read_lines`] is for formats of which each line stands alone.
+//!   Only a mark makes a file UTF-16. NUL bytes, and lines that end in CR alone, are errors.
 //! * A program that edits a file calls [`TextFormat::read`] and, for the result, [`TextFormat::write`]: encoding, mark and
 //!   line ends stay. A line that it adds ends in [`TextFormat::line_end`].
 //! * A parser asks [`look_alike`] at each character outside quoted text. [`Kind::Blank`] counts as a blank, and
@@ -22,6 +23,7 @@
 //! | `diagnostic` | errors and warnings with file, line, column, hint and excerpt |
 //! | `duration` | durations with units |
 //! | `similar` | "did you mean" |
+//! | `shell` | quoting for the shell |
 //! | `columns` | tables |
 //! | `unit_properties` | the output of `systemctl show` |
 //! | `versions` | the order of versions |
@@ -33,6 +35,7 @@ mod diagnostic;
 mod duration;
 mod file;
 mod format;
+pub mod shell;
 mod similar;
 mod unit_properties;
 pub mod versions;

@@ -50,23 +50,6 @@ pub fn is_typo(word: &str, name: &str) -> bool {
 }
 
 /// The Levenshtein distance: how many bytes must be inserted, deleted or replaced. Swapping two neighbours costs two.
-///
-/// Only one row of the usual table is kept. After `i` bytes of `a`, `row[j]` is their distance from the first `j` bytes of `b`.
 pub fn distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            // `diagonal` is the old `row[j]`. The three choices are to replace a byte, to insert one, and to delete one.
-            let next = if x == y {
-                diagonal
-            } else {
-                1 + diagonal.min(row[j]).min(row[j + 1])
-            };
-            diagonal = row[j + 1];
-            row[j + 1] = next;
-        }
-    }
-    row[b.len()]
+    strsim::generic_levenshtein(&a.to_vec(), &b.to_vec())
 }

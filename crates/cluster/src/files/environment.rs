@@ -7,11 +7,7 @@ use super::line::entries;
 use super::modular::variable_name;
 use super::write::{restart_word, write_package};
 use crate::model::{Modules, PackageConfig, ServiceCommand};
-
-/// A word for the shell with exactly this text.
-pub fn shell_quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
+pub use dsau_base::text::shell::quote_always as shell_quote;
 
 /// Assignments for bash, one a line.
 #[derive(Default)]

@@ -23,8 +23,7 @@ impl EndMarker {
     pub fn new() -> Option<EndMarker> {
         let half = || {
             let mut bytes = [0; HALF / 2];
-            let random = ring::rand::SystemRandom::new();
-            ring::rand::SecureRandom::fill(&random, &mut bytes).ok()?;
+            getrandom::fill(&mut bytes).ok()?;
             Some(hex(&bytes))
         };
         Some(EndMarker {

@@ -1,21 +1,6 @@
 //! Bytes on their way through a shell.
 
-/// Quotes a word for a POSIX shell. Any bytes but NUL arrive unchanged.
-pub fn quote(word: &[u8]) -> Vec<u8> {
-    let plain = |b: &u8| b.is_ascii_alphanumeric() || b"_-./,:=@%+".contains(b);
-    if !word.is_empty() && word.iter().all(plain) {
-        return word.to_vec();
-    }
-    let mut quoted = vec![b'\''];
-    for &b in word {
-        match b {
-            b'\'' => quoted.extend_from_slice(b"'\\''"),
-            _ => quoted.push(b),
-        }
-    }
-    quoted.push(b'\'');
-    quoted
-}
+pub use dsau_base::text::shell::quote;
 
 /// Escapes bytes so that no shell, whichever it is, changes them. `printf %b` decodes the result.
 pub fn encode(bytes: &[u8]) -> Vec<u8> {

@@ -8,7 +8,6 @@
 //! up, only to warn if their names have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 
 use super::names::{LOOKUP_TIME, names, own_directories, while_answering};
@@ -214,8 +213,7 @@ impl Registry {
                 .is_some_and(|(record, declared)| record.needs_names(declared))
         };
         let (mut asked, mut others): (Vec<_>, Vec<_>) = hosts.iter().partition(is_due);
-        let random = RandomState::new();
-        others.sort_by_cached_key(|name| random.hash_one(name));
+        others.sort_by_cached_key(|_| dsau_base::sys::random());
         asked.extend(others.into_iter().take(MAX_COMPARED));
         asked
     }

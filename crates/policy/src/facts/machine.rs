@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use bstr::{BStr, BString, ByteSlice};
 use nix::unistd::{Gid, Group, Uid, User};
-use ring::rand::SecureRandom;
 
 use super::host::HostFacts;
 use crate::{CommandOutput, Context, FileFacts, FileKind, World};
@@ -310,10 +309,7 @@ impl World for Machine {
     }
 
     fn random(&mut self, low: u64, high: u64) -> u64 {
-        let mut bytes = [0; 8];
-        // If this fails the result is `low`, which is still in the range.
-        let _ = ring::rand::SystemRandom::new().fill(&mut bytes);
-        low + u64::from_le_bytes(bytes) % high.saturating_sub(low).max(1)
+        low + dsau_base::sys::random() % high.saturating_sub(low).max(1)
     }
 
     fn verbose(&mut self, text: &str) {

@@ -42,7 +42,7 @@ impl Upstream {
         }
         let (authorization, address) = match rest.rsplit_once('@') {
             Some((login, address)) => {
-                let encoded = STANDARD.encode(percent_decoded(login));
+                let encoded = STANDARD.encode(Vec::from_iter(percent_encoding::percent_decode_str(login)));
                 (format!("Proxy-Authorization: Basic {encoded}\r\n"), address)
             }
             None => (String::new(), rest),
@@ -59,18 +59,6 @@ fn is_exempt(host: &str, no_proxy: &str) -> bool {
         .split(',')
         .map(|entry| entry.trim().trim_start_matches('.').to_ascii_lowercase())
         .any(|entry| entry == "*" || host == entry || host.ends_with(&format!(".{entry}")))
-}
-
-fn percent_decoded(text: &str) -> Vec<u8> {
-    let mut parts = text.split('%');
-    let mut bytes = Vec::from(parts.next().unwrap_or_default());
-    for part in parts {
-        match part.get(..2).map(|digits| u8::from_str_radix(digits, 16)) {
-            Some(Ok(byte)) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
-            _ => bytes.extend(format!("%{part}").bytes()),
-        }
-    }
-    bytes
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::hash::{BuildHasher, Hasher};
 use std::io;
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::LARGE;
 use dsau_base::sys::at::{self, Dir, Meta};
-use dsau_base::sys::{clock, lock};
+use dsau_base::sys::{clock, lock, random};
 
 const PREFIX: &str = ".dsau-new.";
 const PART: &str = ".dsau-part.";
@@ -26,11 +25,6 @@ const OLD: Duration = Duration::from_secs(3600);
 const KEEP: Duration = Duration::from_secs(24 * 3600);
 /// At most this many parts of one file are used. More exist only where several runs write the same file.
 const MAX_PARTS: usize = 2;
-
-/// The keys of the standard hasher are random for each call.
-fn random() -> u64 {
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
-}
 
 /// A new temporary name.
 pub fn temp_name() -> BString {

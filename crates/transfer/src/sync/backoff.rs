@@ -1,6 +1,5 @@
 //! How long a client waits before it tries a busy server again.
 
-use std::hash::{BuildHasher, Hasher};
 use std::time::Duration;
 
 /// The first delay, and the longest one.
@@ -20,10 +19,9 @@ pub fn backoff(attempts: u32, again: Option<Duration>, jitter: f64) -> Duration 
     }
 }
 
-/// A random number from 0 to 1. The keys of the standard hasher are random for each call.
+/// A random number from 0 to 1.
 pub fn jitter() -> f64 {
-    let random = std::collections::hash_map::RandomState::new().build_hasher().finish();
-    (random >> 32) as f64 / f64::from(u32::MAX)
+    (dsau_base::sys::random() >> 32) as f64 / f64::from(u32::MAX)
 }
 
 #[cfg(test)]

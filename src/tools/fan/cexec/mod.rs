@@ -14,7 +14,6 @@ mod remote_command;
 mod run;
 
 use std::ffi::OsString;
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
 
@@ -267,12 +266,10 @@ fn select_targets(
         targets.hosts = hosts::in_fold_order(&targets.hosts);
     }
     if let Some(count) = options.pick {
-        targets.hosts = chosts::pick(targets.hosts, count as usize).map_err(cannot_run)?;
+        targets.hosts = chosts::pick(targets.hosts, count as usize);
     }
     if options.random {
-        // Sorting by a hash with a random seed shuffles the hosts.
-        let order = RandomState::new();
-        targets.hosts.sort_by_cached_key(|host| order.hash_one(host));
+        targets.hosts.sort_by_cached_key(|_| dsau_base::sys::random());
     }
     Ok(targets)
 }

@@ -262,8 +262,7 @@ impl Request {
                 .collect();
         }
         if let Some(wanted @ 1..) = self.number("--pick")? {
-            let fail = |e| Fail::new(Exit::Internal, "cannot get random numbers").because(e);
-            list = chosts::pick(list, wanted as usize).map_err(fail)?;
+            list = chosts::pick(list, wanted as usize);
         }
         Ok(list)
     }

@@ -6,12 +6,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
 
-use bstr::{BStr, BString, ByteSlice};
+use bstr::{BStr, ByteSlice};
 
 use super::overlay;
 use crate::actions::copy::context::CopyContext;
 use crate::quiet_command::{self, Exit, Failed};
 use crate::{BytesPath, Run};
+use dsau_base::text::shell;
 use dsau_transfer::fsx::{Dir, FileAttributes, Place, StagedFile, digest_of};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -93,24 +94,13 @@ fn check(command: Option<&BStr>, file: &Path, shown: &Path) -> Result<(), Failed
     let Some(command) = command else {
         return Ok(());
     };
-    let line = command.replace("%s", shell_word(file.as_os_str().as_bytes()));
+    let line = command.replace("%s", shell::quote(file.as_os_str().as_bytes()));
     quiet_command::shell(line, TIMEOUT).map(drop).map_err(|mut failed| {
         for line in &mut failed.output {
             *line = line.replace(&*file.to_string_lossy(), &shown.to_string_lossy());
         }
         failed
     })
-}
-
-/// Quotes a text for the shell, unless it needs no quotes.
-fn shell_word(text: &[u8]) -> BString {
-    if text
-        .iter()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"/._-+".contains(byte))
-    {
-        return text.into();
-    }
-    [b"'", text.replace("'", "'\\''").as_slice(), b"'"].concat().into()
 }
 
 fn report(run: &mut Run<'_>, copy: &CopyContext<'_>, path: &Path, failed: &Failed) {
