@@ -1,5 +1,7 @@
 //! Unified diffs, as lines of bytes. The work is limited by size and not by a deadline, so equal input gives equal diffs on all hosts.
 
+use std::iter::zip;
+
 use bstr::{BString, ByteSlice};
 use similar::{Algorithm, ChangeTag, DiffOp};
 
@@ -49,9 +51,10 @@ fn range(hunk: &[DiffOp], side: fn(&DiffOp) -> std::ops::Range<usize>) -> String
 }
 
 fn operations(old: &[&[u8]], new: &[&[u8]]) -> Vec<DiffOp> {
-    let head = old.iter().zip(new).take_while(|(a, b)| a == b).count();
-    let from_end = old[head..].iter().rev().zip(new[head..].iter().rev());
-    let tail = from_end.take_while(|(a, b)| a == b).count();
+    let head = zip(old, new).take_while(|(a, b)| a == b).count();
+    let tail = zip(old[head..].iter().rev(), new[head..].iter().rev())
+        .take_while(|(a, b)| a == b)
+        .count();
     let old_len = old.len() - head - tail;
     let new_len = new.len() - head - tail;
     if old_len + new_len <= MAX_LINES {

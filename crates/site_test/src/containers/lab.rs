@@ -313,7 +313,7 @@ impl<'e> Lab<'e> {
             ("CFTEST_CASE", &self.blueprint.case),
         ];
         let environment =
-            variables.map(|(name, value)| format!("{name}={}\n", dsau_base::text::shell::quote_always(&value)));
+            variables.map(|(name, value)| format!("{name}={}\n", dsau_base::text::shell::quote_always(value)));
 
         let mut archive = tar::Builder::new(Vec::new());
         for (path, text) in [
