@@ -23,3 +23,4 @@ mod policy_templates;
 mod revisions;
 mod site_check;
 mod start_scripts;
+mod text_forms;

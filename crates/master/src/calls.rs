@@ -12,7 +12,6 @@ pub mod events;
 pub(crate) mod health;
 
 use std::borrow::Cow;
-use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
@@ -452,7 +451,7 @@ impl Run<'_> {
         }
 
         // The run gets an ID, by which its output can be requested again on a new connection.
-        let random = || RandomState::new().hash_one(number);
+        let random = dsau_base::sys::random;
         let id = format!("{:016x}{:016x}", random(), random());
         args.insert(0, format!("{RUN_ID}{id}").into());
         let status = collect(remote, &args, classes, result, &note);

@@ -28,6 +28,7 @@ mod roles;
 mod rollbacks;
 mod rollouts;
 mod secret_commands;
+mod undecodable;
 mod unusable;
 
 use std::fs;

@@ -7,7 +7,6 @@
 //! *origin* of an entry is the number of its revision before all amendments.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 
 use serde::{Deserialize, Serialize};
 
@@ -52,8 +51,7 @@ impl Entry {
             .ok()
             .filter(|now| Revision::ORDERED.contains(now));
         Entry {
-            generation: now
-                .unwrap_or_else(|| (RandomState::new().hash_one(clock::now()) >> 12) | Revision::ORDERED.end),
+            generation: now.unwrap_or_else(|| (dsau_base::sys::random() >> 12) | Revision::ORDERED.end),
             push,
             revision,
             origin: revision,
