@@ -141,8 +141,8 @@ fn package_of_another_architecture_changes_nothing() {
     );
     lab.ok(
         "master",
-        "mkdir -p p/DEBIAN && printf 'Package: dsau\\nVersion: 99\\nArchitecture: s390x\\nMaintainer: m\\nDescription: d\\n' \
-         >p/DEBIAN/control && dpkg-deb -b p other.deb",
+        "mkdir -p p/DEBIAN && printf 'Package: dsau\\nVersion: %s\\nArchitecture: s390x\\nMaintainer: m\\nDescription: d\\n' \
+         $(dsau --version | cut -d ' ' -f 2) >p/DEBIAN/control && dpkg-deb -b p other.deb",
     );
     for (host, options) in [("client1", "--package other.deb"), ("client2", "--install")] {
         let ran = lab.sh("master", &format!("csync_wizard {options} {host}"));

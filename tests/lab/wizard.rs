@@ -1,5 +1,7 @@
 //! `csync_wizard` on a terminal, with real hosts.
 
+mod upgrade;
+
 use std::process::Stdio;
 
 use rexpect::session::{PtySession, spawn_command};

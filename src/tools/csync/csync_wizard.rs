@@ -38,7 +38,11 @@ pub static TOOL: Tool = Tool {
 /// Seconds that a connection to a client stays open for the next step.
 const KEEP_SECONDS: u32 = 60;
 /// Options with which no client is added.
-const NOT_ADDING: [&str; 7] = ["remove", "rename", "check", "undo", "backups", "examples", "disable"];
+const NOT_ADDING: [&str; 8] = [
+    "remove", "rename", "check", "upgrade", "undo", "backups", "examples", "disable",
+];
+/// Options that take no package.
+const NOT_INSTALLING: [&str; 6] = ["remove", "rename", "undo", "backups", "examples", "disable"];
 /// What `--quick` enables.
 const QUICK: [&str; 4] = ["files", "staging", "schedule", STRICT];
 
@@ -56,8 +60,11 @@ struct Options {
     /// List a client under another name; it keeps its key and its revisions, and the old name as an alias
     #[arg(long, value_names = ["OLD", "NEW"], num_args = 2, group = "what")]
     rename: Vec<String>,
-    /// Check all clients and report the problems of each
-    #[arg(long, group = "what")]
+    /// Upgrade these clients, or all, to the version of this system: one first, and then in batches
+    #[arg(long, conflicts_with_all = ["what", "enable", "quick", "json"])]
+    upgrade: bool,
+    /// Check all clients and report the problems of each; with --upgrade, report what would stop the upgrade
+    #[arg(long, conflicts_with_all = ["what", "enable", "quick"])]
     check: bool,
     /// With --check: one JSON object for each client
     #[arg(long, requires = "check")]
@@ -86,8 +93,8 @@ struct Options {
     /// Install dsau on the clients where it is missing or older, from the programs of this system
     #[arg(long, conflicts_with_all = NOT_ADDING)]
     install: bool,
-    /// As --install, from this deb or rpm package; may be repeated for other formats and architectures
-    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with_all = NOT_ADDING)]
+    /// Install or upgrade from this deb or rpm package; may be repeated for other formats and architectures
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with_all = NOT_INSTALLING)]
     package: Vec<PathBuf>,
     /// Add the clients without applying the policy, so that 'cfrun --preview' can come first
     #[arg(long, conflicts_with_all = NOT_ADDING)]
@@ -113,6 +120,7 @@ impl Options {
     /// when no option names a task, and for `--undo` on a terminal.
     fn is_interactive(&self, is_terminal: bool) -> bool {
         !self.retry
+            && !self.upgrade
             && !self.is_query()
             && self.enable.is_empty()
             && self.disable.is_empty()
@@ -130,12 +138,17 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
         options.enable.extend(QUICK.map(String::from));
     }
 
+    if options.check && !options.upgrade && !(options.clients.is_empty() && options.package.is_empty()) {
+        return Err(Fail::usage("--check takes clients and --package only with --upgrade"));
+    }
+
     let paths = Paths::from_env();
     let answers = match &options.file {
         Some(file) => Some(read_answers(file)?),
+        None if options.upgrade => None,
         None => answers_for_clients(&options.clients, &paths)?,
     };
-    let install = options.install || !options.package.is_empty();
+    let install = options.install || (!options.package.is_empty() && !options.upgrade);
     if install && answers.is_none() && !options.retry {
         return Err(Fail::usage("--install needs clients").hint("name them, or use @cfrun for all that are managed"));
     }
@@ -212,6 +225,9 @@ fn run_command(
 ) -> Result<Exit, Fail> {
     let paths = wizard.paths;
 
+    if options.upgrade {
+        return upgrade(wizard, options);
+    }
     if !options.enable.is_empty() {
         let was_strict = is_strict_policy(&paths.edited_inputs());
         let done = wizard.switch_examples(&options.enable, true).map_err(failed)?;
@@ -231,15 +247,8 @@ fn run_command(
         (None, None) if !options.remove.is_empty() => wizard.remove_clients(&expand(&options.remove)?),
         (None, None) if options.rename.len() == 2 => wizard.rename(&options.rename[0], &options.rename[1]),
         (None, None) if options.check => {
-            // The check of the clients is followed by that of the policy.
             let done = wizard.check(options.json).map_err(failed)?;
-            return match policy_check::check(paths, &[], false) {
-                Ok(()) => Ok(done),
-                Err(fail) => {
-                    fail.report(TOOL.name);
-                    Ok(Exit::Failed)
-                }
-            };
+            return Ok(check_working_tree(paths, &[]).unwrap_or(done));
         }
         (None, None) if options.examples => wizard.examples(),
         (None, None) if !options.disable.is_empty() => wizard.switch_examples(&options.disable, false),
@@ -252,6 +261,31 @@ fn run_command(
         site::refresh_with(TOOL.name, paths, remote);
     }
     done.map_err(failed)
+}
+
+fn upgrade(wizard: &mut Wizard<'_>, options: &Options) -> Result<Exit, Fail> {
+    let hosts = if options.clients.is_empty() {
+        Vec::new()
+    } else {
+        expand(&options.clients)?
+    };
+    if !options.check {
+        return wizard.upgrade(&hosts).map_err(failed);
+    }
+
+    // The archive of a release has both programs in one directory; an installation does not.
+    let program = std::env::current_exe().unwrap_or_default();
+    let unpacked = program.parent().filter(|dir| dir.join("cfservd").is_file());
+    let done = wizard.check_upgrade(&hosts, unpacked).map_err(failed)?;
+    let clients = CurrentConfig::read(wizard.paths).map_err(failed)?.clients;
+    let clients: Vec<&str> = clients.iter().map(String::as_str).collect();
+    Ok(check_working_tree(wizard.paths, &clients).unwrap_or(done))
+}
+
+/// Prints the findings about the master's policy. Returns an exit status if it has errors.
+fn check_working_tree(paths: &Paths, hosts: &[&str]) -> Option<Exit> {
+    policy_check::check(paths, hosts, false).err()?.report(TOOL.name);
+    Some(Exit::Failed)
 }
 
 /// Lists the rules that `--enable strict` wakes. A strict policy also runs the sections that no `actionsequence` names, so the rules in

@@ -541,23 +541,19 @@ fn check_lists_each_member_once_with_the_owner() {
 }
 
 #[test]
-fn staging_needs_upgraded_members_and_survives_conversions() {
+fn package_needs_one_release_and_staging_survives_conversions() {
     let mut site = WizardSite::with_cluster();
-    let install = |site: &WizardSite, member, help| {
-        site.program(member, "opt/dsau/sbin/cfrun", &format!("#!/bin/sh\necho {help}\n"))
-    };
-    for member in MEMBERS {
-        install(&site, member, "--batch");
-    }
     types(&site, ALONE);
     enable(&site, "staging").unwrap();
     write_draft(&site);
 
-    install(&site, "n3", "--retry");
+    let cfkey = site.root("n3").join("opt/dsau/sbin/cfkey");
+    fs::rename(&cfkey, cfkey.with_extension("new")).unwrap();
+    site.program("n3", "opt/dsau/sbin/cfkey", "#!/bin/sh\necho cfkey 0.8.0\n");
     let (_, screen) = site.menu(&available("c1"));
-    assert!(words(&screen).contains("does not support staging"), "{screen}");
+    assert!(words(&screen).contains("it has dsau 0.8.0"), "{screen}");
     assert_eq!(site.owner(), "");
-    install(&site, "n3", "--batch");
+    fs::rename(cfkey.with_extension("new"), &cfkey).unwrap();
 
     let check = |site: &WizardSite, master: &str| {
         let update = staged(site, "update.conf");
@@ -573,9 +569,6 @@ fn staging_needs_upgraded_members_and_survives_conversions() {
     };
     types(&site, &available("c1"));
     check(&site, "csync");
-    install(&site, "n3", "--retry");
-    let error = enable(&site, "staging").unwrap_err().to_string();
-    assert!(error.starts_with("n3.example.com: "), "{error}");
 
     site.cm("cmhaltpkg csync");
     site.cm("cmdeleteconf -f -p csync");

@@ -5,3 +5,4 @@ mod kills;
 mod maintenance;
 mod recovery;
 mod setup;
+mod upgrade;

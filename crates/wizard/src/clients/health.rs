@@ -8,6 +8,7 @@ use bstr::ByteSlice;
 use dsau_base::digest::{hex, sha256};
 use dsau_base::sys::{Paths, clock};
 use dsau_base::text::{counted, duration_text};
+use dsau_base::version::Release;
 use dsau_setup::remote::ScriptOutput;
 use dsau_transfer::keys::{KeyStore, Location};
 use dsau_transfer::wire::REPEATED_CONNECTION;
@@ -39,6 +40,8 @@ pub(crate) struct ClientHealth {
     pub ok: bool,
     /// Why root cannot run commands on the client; `None` if it can.
     pub ssh: Option<String>,
+    /// Its version of dsau.
+    pub version: Option<String>,
     /// The master and the client trust each other's current key.
     pub keys: Option<bool>,
     /// The client's policy files that differ from those of the master.
@@ -88,7 +91,9 @@ pub(crate) fn check_connections(
     master: &MasterState,
     is_down: bool,
 ) {
-    let is_ready = |health: &ClientHealth| health.keys == Some(true) && health.cfservd == Some(true);
+    let is_ready = |health: &ClientHealth| {
+        health.keys == Some(true) && health.cfservd == Some(true) && health.other_version().is_none()
+    };
     let ready: Vec<String> = all
         .iter()
         .filter(|health| is_ready(health))
@@ -114,8 +119,10 @@ pub(crate) fn check_connections(
             health.trouble.extend(location.suspicion(now));
         }
 
-        // A failed fetch is worth naming only if the master's cfservd runs and the keys are right. Otherwise its cause is listed already.
+        // A failed fetch is worth naming only if the master's cfservd runs, and keys and release are right. Otherwise its cause is listed
+        // already.
         if !is_down
+            && health.other_version().is_none()
             && health.keys == Some(true)
             && let Some(failure) = &health.cannot_fetch
         {
@@ -195,6 +202,7 @@ pub(crate) fn evaluate(
         let (word, rest) = line.split_once(' ').unwrap_or((&line, ""));
         match word {
             "now" => health.clock = seconds_ahead(rest, output.first_output.unwrap_or(master.now)),
+            "version" => health.version = Some(dsau_base::log::clean(rest)),
             "key" => health.key = Some(rest.to_string()),
             "trusts" => trusts.push(rest.to_string()),
             "policy" => {
@@ -219,6 +227,17 @@ pub(crate) fn evaluate(
             "drift" => health.drift = rest.parse().ok(),
             _ => {}
         }
+    }
+
+    if let Some(version) = health.other_version() {
+        let remedy = if Release::of(version) < Release::ours() {
+            format!("run 'csync_wizard --upgrade {name}'")
+        } else {
+            "upgrade the master".into()
+        };
+        health
+            .trouble
+            .push(format!("it has dsau {version}, so it gets no policy: {remedy}"));
     }
 
     let has_known_key = health.key.is_some() && health.key.as_deref() == known_key;
@@ -297,6 +316,13 @@ fn seconds_since(moment: &str, now: SystemTime) -> Option<u64> {
 }
 
 impl ClientHealth {
+    /// Its version, if that is of another release.
+    fn other_version(&self) -> Option<&str> {
+        self.version
+            .as_deref()
+            .filter(|version| !Release::of(version).is_ours())
+    }
+
     /// The client's line in the output of `--check`, with its name padded to `width`.
     pub fn line(&self, width: usize) -> String {
         let is_linked = self.route == Route::Ssh;
@@ -352,6 +378,16 @@ mod tests {
     fn each_problem_is_reported() {
         for (from, to, trouble) in [
             ("key cc", "key xx", "its key does not match the stored one"),
+            (
+                "boot\n",
+                "boot\nversion 0.8.0\n",
+                "it has dsau 0.8.0, so it gets no policy: run 'csync_wizard --upgrade c1'",
+            ),
+            (
+                "boot\n",
+                "boot\nversion 99.0.0\n",
+                "it has dsau 99.0.0, so it gets no policy: upgrade the master",
+            ),
             ("trusts mm\n", "", "it does not have the master's key"),
             ("cf.main aa", "cf.main old", "its policy is 5 min behind (cf.main)"),
             ("policy update.conf bb\n", "", "its policy is 25 h behind (update.conf)"),

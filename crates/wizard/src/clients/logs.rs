@@ -82,7 +82,7 @@ fn create(env: Environment<'_>, dialog: &mut dyn Dialog, dir: Option<String>) ->
         return Err(WizardError::CollectorElsewhere);
     }
     if dir.is_some() {
-        require_of_members(env, client::supports_clog)?;
+        require_of_members(env, client::prepare_collector)?;
     }
     collector.set_up(Server {
         dir,
@@ -137,7 +137,7 @@ fn enter_package(env: Environment<'_>, dialog: &mut dyn Dialog, is_new_package: 
         return Ok(());
     }
 
-    if let Err(error) = require_of_members(env, client::supports_clog) {
+    if let Err(error) = require_of_members(env, client::prepare_collector) {
         return Ok(collector.keep_beside_package(&local_store, &error.to_string())?);
     }
     Ok(collector.move_into_package(&local_store)?)

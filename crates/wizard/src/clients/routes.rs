@@ -133,7 +133,7 @@ impl Chooser<'_> {
     /// Has each client that may get the route direct look for the master, and tries the ports of those whose route is open.
     fn probe(&mut self, fleet: &mut Fleet<'_>) -> Result<(), WizardError> {
         let is_probed = |member: &Member| {
-            self.survey(member).has_routes
+            self.survey(member).has_port
                 && !member.host.addresses.is_empty()
                 && self.given_route(member) != Some(Route::Ssh)
         };
@@ -211,11 +211,9 @@ impl Chooser<'_> {
         let port = sync::port();
         match self.probes.get(name) {
             _ if member.host.addresses.is_empty() => Some("its name does not resolve here".into()),
-            // An old dsau cannot be asked.
-            None => None,
             Some(probe) if probe.answer.is_none() => Some(format!("it cannot reach the master at port {port}")),
             Some(_) if !self.reached.contains(name) => Some(format!("it does not answer at port {port}")),
-            Some(_) => None,
+            _ => None,
         }
     }
 
@@ -233,9 +231,6 @@ impl Chooser<'_> {
         };
 
         if note.is_some() {
-            if !self.survey(member).has_routes {
-                return Err(ClientError::LacksRoutes);
-            }
             if old_route != Route::Ssh {
                 member.route_note = note;
             }
@@ -294,7 +289,7 @@ impl Chooser<'_> {
             } else {
                 Way::HostsFile
             },
-            is_named: self.is_roaming && survey.has_routes,
+            is_named: self.is_roaming,
             source: survey.source,
         };
         (master, contact)

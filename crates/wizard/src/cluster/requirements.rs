@@ -1,7 +1,6 @@
 //! What the cluster and its members must fulfil before a change. "The package" is `csync`, as which a highly available master runs.
 
 use dsau_base::sys::Paths;
-use dsau_master::Master;
 
 use super::lookup::{self, own_cluster};
 use super::membership::Cluster;
@@ -9,7 +8,7 @@ use super::node_step::{self, Storage, StoragePart};
 use crate::context::Environment;
 use crate::error::{ClusterError, WizardError};
 use crate::names::NameService;
-use crate::remote::client::{self, ClientStep};
+use crate::remote::client::ClientStep;
 use crate::remote::fleet;
 use crate::site::current_config::followed_master;
 use crate::this_node::ThisNode;
@@ -88,11 +87,6 @@ pub(crate) fn require_members(env: Environment<'_>) -> Result<(), WizardError> {
     }
 }
 
-/// Fails unless every other member can serve revisions. An older one would serve the working tree after a failover.
-pub(crate) fn require_staging_support(env: Environment<'_>) -> Result<(), WizardError> {
-    require_of_members(env, client::supports_staging)
-}
-
 /// Fails unless a check passes on every other member.
 pub(crate) fn require_of_members(env: Environment<'_>, check: fn(&str) -> ClientStep<()>) -> Result<(), WizardError> {
     let mut others = lookup::member_names(env.paths, env.names)?;
@@ -100,12 +94,4 @@ pub(crate) fn require_of_members(env: Environment<'_>, check: fn(&str) -> Client
     let mut members = fleet::named(env.remote, &others);
     members.run(|member| check(&member.host.name));
     Ok(node_step::all_done(&mut members)?)
-}
-
-/// Fails unless every other member can serve a strict site. After a failover, an older one would give files other owners.
-pub(crate) fn require_strict_support(env: Environment<'_>) -> Result<(), WizardError> {
-    if Master::find(env.paths).is_ok_and(|master| master.is_package()) {
-        require_of_members(env, client::supports_strict)?;
-    }
-    Ok(())
 }

@@ -155,7 +155,7 @@ impl Wizard<'_> {
 }
 
 /// The name of this system, and those of the other members and the clients, each once.
-fn hosts_to_check(
+pub(super) fn hosts_to_check(
     paths: &Paths,
     names: &dyn NameService,
     site: &CurrentConfig,

@@ -10,3 +10,4 @@ mod replay;
 mod retry;
 mod switches;
 mod undo;
+mod upgrade;

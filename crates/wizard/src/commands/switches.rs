@@ -8,9 +8,7 @@ use dsau_base::sys::Paths;
 use dsau_setup::dialog::Dialog;
 
 use crate::clients::logs;
-use crate::cluster::requirements::{
-    require_of_members, require_owner, require_staging_support, require_strict_support,
-};
+use crate::cluster::requirements::{require_of_members, require_owner};
 use crate::context::{Environment, Wizard};
 use crate::error::WizardError;
 use crate::remote::client;
@@ -56,11 +54,8 @@ impl Wizard<'_> {
         }
 
         let switches_strict = is_named(strict::NAME);
-        if on && switches_strict {
-            if !is_named(staging::NAME) && !staging::is_wanted(self.paths) {
-                return Err(WizardError::StrictNeedsStaging);
-            }
-            require_strict_support(self.env())?;
+        if on && switches_strict && !is_named(staging::NAME) && !staging::is_wanted(self.paths) {
+            return Err(WizardError::StrictNeedsStaging);
         }
         // Only a strict site may have downloads, so a site that has one must stay strict.
         if !on && switches_strict && strict::is_enabled(self.paths) {
@@ -93,13 +88,6 @@ impl Wizard<'_> {
 
         // Staging comes after the examples, so that the first revision has them.
         if is_named(staging::NAME) {
-            // If the master is set up and is the package of a cluster, every member must be able to serve revisions.
-            if on
-                && CurrentConfig::read(self.paths)?.policy_host.is_some()
-                && staging::find_master(self.paths)?.is_package()
-            {
-                require_staging_support(self.env())?;
-            }
             staging::switch_staging(self.paths, self.dialog, on)?;
         }
 
@@ -147,7 +135,7 @@ fn enable_secrets(env: Environment<'_>, dialog: &mut dyn Dialog) -> Result<(), W
 
     let master = secrets::master(env.paths);
     if master.is_package() {
-        require_of_members(env, client::supports_secrets)?;
+        require_of_members(env, client::require_age)?;
     }
 
     let recipients = dsau_master::secrets::enable(&master).map_err(WizardError::io("cannot enable secrets"))?;

@@ -1,6 +1,7 @@
 //! Why a step on a client failed, and what helps.
 
 use dsau_base::rcconf::RcError;
+use dsau_base::version::{Release, VERSION};
 use dsau_fanout::ssh::{Cause, SshFailure};
 use dsau_setup::remote::RemoteError;
 
@@ -35,9 +36,23 @@ pub enum ClientError {
     /// The client's public key file is invalid.
     #[error("its public key is not an Ed25519 key")]
     BadKey,
-    /// The client needs the route ssh.
-    #[error("its dsau is too old for the route ssh")]
-    LacksRoutes,
+    /// The client has this version.
+    #[error("it has dsau {0}, and this system has {VERSION}")]
+    OtherRelease(String),
+    #[error("a run of the agent or a trial has not ended there within two minutes")]
+    Busy,
+    /// The messages of the new agent.
+    #[error("dsau {VERSION} refuses its stored policy:{}", .0.iter().map(|line| format!("\n    {line}")).collect::<String>())]
+    PolicyRefused(Vec<String>),
+    #[error("it is a running node of a cluster")]
+    RunningNode,
+    #[error("it has no policy")]
+    NoPolicy,
+    #[error("it fetches from {0}, which is not this master")]
+    OtherMaster(String),
+    /// The text says which direction has failed, and why.
+    #[error("{0}")]
+    Disconnected(String),
     /// The text names the step that has failed.
     #[error("route ssh: {0}")]
     Link(String),
@@ -97,7 +112,14 @@ impl ClientError {
                  under a new name, run 'csync_wizard --rename {other} NAME'."
             )),
             ClientError::LinkLogin(_) => Some("If your own login works, see what the host logs about the user cflink. pam_access, for example, must admit it.".to_string()),
-ClientError::LacksRoutes => Some("Upgrade it with --install or --package.".to_string()),
+            ClientError::OtherRelease(version) if Release::of(version) > Release::ours() => Some("Upgrade the master first.".to_string()),
+            ClientError::OtherRelease(_) => Some("Repeat the command with --install or --package.".to_string()),
+            ClientError::PolicyRefused(_) => Some(format!(
+                "Push a correction. If the master is upgraded already, first run 'csync_wizard --install --no-run {name}', which does \
+                 not check.")),
+            ClientError::RunningNode => Some(format!(
+                "Upgrade one node at a time: 'cmhaltnode -f' there, 'csync_wizard --upgrade {name}' here, and 'cmrunnode' there.")),
+            ClientError::NoPolicy => Some(format!("Add it again: 'csync_wizard --install {name}'.")),
             ClientError::OtherMachine(_) => Some(
                 "Give this machine a name of its own, with Host, HostName and Port in root's ssh_config. If it replaces the other one, \
                  remove that first.".to_string()),

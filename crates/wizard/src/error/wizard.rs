@@ -18,6 +18,7 @@ use dsau_base::diag::Exit;
 use dsau_base::hosts::HostName;
 use dsau_base::rcconf::RcError;
 use dsau_base::text::FileError;
+use dsau_base::version::VERSION;
 use dsau_logs::setup::{HostError, SetupError};
 use dsau_master::staging::StagingError;
 use dsau_setup::dialog::DialogError;
@@ -117,6 +118,13 @@ pub enum WizardError {
         owner: String,
     },
 
+    // dsau cannot be installed on the clients.
+    #[error("cannot use {}: {why}", .file.display())]
+    Package { file: PathBuf, why: String },
+    /// The text says what runs instead of this version.
+    #[error("the master is not upgraded to {VERSION}: {0}")]
+    MasterNotUpgraded(String),
+
     // The keys of the site cannot be replaced.
     #[error("{} does not exist, so clients would be skipped", .0.display())]
     NoClientList(PathBuf),
@@ -190,6 +198,7 @@ impl WizardError {
             | WizardError::MasterItself(_)
             | WizardError::ClusterMember(_)
             | WizardError::AddressTaken { .. }
+            | WizardError::Package { .. }
             | WizardError::NoBackup
             | WizardError::UnknownBackup(_)
             | WizardError::Name(_) => Exit::Policy,
@@ -262,6 +271,10 @@ impl WizardError {
             }
             WizardError::AddressTaken { .. } => {
                 "keys are stored by address: give each system its own address in DNS or in /etc/hosts".to_string()
+            }
+            WizardError::MasterNotUpgraded(_) => {
+                "upgrade the master first, in a cluster all its nodes; until then, only '--upgrade --check' works"
+                    .to_string()
             }
             WizardError::Busy { .. } | WizardError::BusyOnMember(_) => "wait for it to finish".to_string(),
             WizardError::NoBackup | WizardError::UnknownBackup(_) => {

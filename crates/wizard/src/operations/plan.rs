@@ -11,7 +11,7 @@ use crate::clients::{install, resolve, retry_list};
 use crate::cluster::lookup::{self, own_cluster};
 use crate::cluster::membership::PackageState;
 use crate::cluster::node_step::{self, Storage, StoragePart};
-use crate::cluster::requirements::{self, refuse_beside_package, refuse_over_subnets, require_staging_support};
+use crate::cluster::requirements::{self, refuse_beside_package, refuse_over_subnets};
 use crate::cluster::storage::{Mounted, copy_records, master_place, on_package};
 use crate::context::{Environment, Wizard};
 use crate::csync::TrustedKeys;
@@ -24,8 +24,8 @@ use crate::remote::{client, logins};
 use crate::role;
 use crate::site::answers::{Action, Answers};
 use crate::site::current_config::CurrentConfig;
+use crate::site::local;
 use crate::site::package_settings::PackageSettings;
-use crate::site::{local, staging};
 use crate::transaction::journal::Journal;
 use crate::transaction::journal_copy;
 use crate::transaction::run::Run;
@@ -74,11 +74,8 @@ pub(super) fn plan_package<'w>(
     }
 
     let mut nodes = node_step::nodes(wizard.remote, cluster.others());
-    nodes.run(|node| client::probe(&node.host.name));
+    nodes.run(|node| client::probe_release(&node.host.name));
     node_step::all_done(&mut nodes)?;
-    if staging::is_wanted(wizard.paths) {
-        require_staging_support(wizard.env())?;
-    }
 
     let members = lookup::member_names(wizard.paths, wizard.names)?;
     let run_answers = Answers {

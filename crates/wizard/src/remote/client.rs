@@ -5,16 +5,15 @@
 //! finds the state that it has saved for a rollback. Some steps are for the *members* of a cluster whose package is the master.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use bstr::ByteSlice;
 use dsau_base::diag::Exit;
 use dsau_base::rcconf::{RcFile, UnknownLines};
+use dsau_base::version::Release;
 use dsau_setup::remote::{RemoteError, ScriptCall, ScriptOutput, ScriptRunner};
 use dsau_transfer::keys::PublicKey;
 
 use super::first_run::FirstRun;
-use super::installation::{Installed, System};
 use super::scripts;
 use crate::error::ClientError;
 use crate::names::ResolvedHost;
@@ -23,6 +22,7 @@ use crate::names::ResolvedHost;
 const RC: &str = "/etc/rc.config.d/cfservd";
 /// The variable in it that starts cfservd at boot.
 pub(crate) const CONFIGURED: &str = "CSYNC_CONFIGURED";
+pub(super) const CHECKING: &str = "checking the system";
 
 /// A step on one client; `R` is its parsed result.
 pub struct ClientStep<R> {
@@ -56,7 +56,7 @@ pub(super) fn call(host: &str, script: &'static str, args: Vec<String>, stdin: &
     }
 }
 
-/// A step whose script has no other statuses than 0 and failure.
+/// A step whose script must succeed. `what` names the step in error messages.
 pub(super) fn simple_step<R>(
     what: &'static str,
     call: ScriptCall,
@@ -66,6 +66,15 @@ pub(super) fn simple_step<R>(
         call,
         read: Box::new(move |output| match output.status {
             0 => read(output),
+            scripts::NOT_INSTALLED => Err(ClientError::NotInstalled),
+            scripts::NOT_ROOT => Err(ClientError::NotRoot),
+            scripts::BUSY => Err(ClientError::Busy),
+            scripts::POLICY_REFUSED => {
+                let messages = output.stdout.to_str_lossy();
+                Err(ClientError::PolicyRefused(
+                    messages.lines().map(dsau_base::log::clean).collect(),
+                ))
+            }
             _ => Err(failed(what, &output)),
         }),
     }
@@ -80,62 +89,29 @@ fn failed(step: &'static str, output: &ScriptOutput) -> ClientError {
 
 /// Checks that ssh logs in as root without a prompt and that dsau is installed.
 pub fn probe(host: &str) -> ClientStep<()> {
-    ClientStep {
-        call: call(host, scripts::PROBE, Vec::new(), b""),
-        read: Box::new(|output| match output.status {
-            0 => Ok(()),
-            scripts::NOT_INSTALLED => Err(ClientError::NotInstalled),
-            scripts::NOT_ROOT => Err(ClientError::NotRoot),
-            _ => Err(failed("checking the system", &output)),
-        }),
-    }
+    node_step(CHECKING, host, scripts::PROBE, Vec::new(), b"")
+}
+
+/// As [`probe`], and checks that the host runs this release.
+pub fn probe_release(host: &str) -> ClientStep<()> {
+    simple_step(CHECKING, call(host, scripts::PROBE, Vec::new(), b""), |output| {
+        let line = last_output(&output);
+        let version = line.rsplit(' ').next().unwrap_or_default();
+        if Release::of(version).is_ours() {
+            Ok(())
+        } else {
+            Err(ClientError::OtherRelease(version.into()))
+        }
+    })
 }
 
 /// The name that a host gives itself.
 pub(crate) fn host_name(host: &str) -> ClientStep<String> {
     let call = call(host, "uname -n", Vec::new(), b"");
-    simple_step("checking the system", call, |output| Ok(last_output(&output)))
+    simple_step(CHECKING, call, |output| Ok(last_output(&output)))
 }
 
-/// Asks for the facts that an installation of dsau depends on.
-pub(crate) fn inspect(host: &str) -> ClientStep<System> {
-    ClientStep {
-        call: call(host, scripts::INSPECT, Vec::new(), b""),
-        read: Box::new(|output| match output.status {
-            0 => Ok(System::parse(&output.stdout.to_str_lossy())),
-            scripts::NOT_ROOT => Err(ClientError::NotRoot),
-            _ => Err(failed("checking the system", &output)),
-        }),
-    }
-}
-
-const INSTALLING: &str = "installing dsau";
-
-/// Installs the two programs. `programs` holds dsau, which has `dsau_size` bytes, and then cfservd.
-pub(crate) fn install_programs(host: &str, programs: &Arc<[u8]>, dsau_size: usize) -> ClientStep<()> {
-    let sizes = [dsau_size, programs.len() - dsau_size].map(|size| size.to_string());
-    let mut call = call(host, scripts::INSTALL_PROGRAMS, sizes.to_vec(), b"");
-    call.stdin = Arc::clone(programs);
-    simple_step(INSTALLING, call, |_| Ok(()))
-}
-
-/// Installs a deb or rpm package. `version` is the installed version of dsau, or empty.
-pub(crate) fn install_package(host: &str, format: &str, package: &Arc<[u8]>, version: &str) -> ClientStep<Installed> {
-    let args = vec![format.to_string(), package.len().to_string(), version.to_string()];
-    let mut call = call(host, scripts::INSTALL_PACKAGE, args, b"");
-    call.stdin = Arc::clone(package);
-    ClientStep {
-        call,
-        read: Box::new(|output| match output.status {
-            0 => Ok(Installed::Done),
-            scripts::OTHER_ARCHITECTURE => Ok(Installed::OtherArchitecture(last_output(&output))),
-            scripts::UP_TO_DATE => Ok(Installed::Current),
-            _ => Err(failed(INSTALLING, &output)),
-        }),
-    }
-}
-
-fn last_output(output: &ScriptOutput) -> String {
+pub(super) fn last_output(output: &ScriptOutput) -> String {
     dsau_base::log::clean(output.stdout.to_str_lossy().lines().last().unwrap_or_default())
 }
 
@@ -268,31 +244,20 @@ pub fn member_key(host: &str) -> ClientStep<Option<String>> {
     })
 }
 
-/// Checks that a member can serve revisions.
-pub(crate) fn supports_staging(host: &str) -> ClientStep<()> {
-    let call = call(host, scripts::SUPPORTS_STAGING, Vec::new(), b"");
-    simple_step("checking the version", call, |_| Ok(()))
+/// Checks that a member could collect the logs after a failover.
+pub(crate) fn prepare_collector(host: &str) -> ClientStep<()> {
+    node_step(
+        "preparing log collection",
+        host,
+        scripts::PREPARE_COLLECTOR,
+        Vec::new(),
+        b"",
+    )
 }
 
-/// Checks that a client can follow the rule that keeps a golden file private.
-pub(crate) fn supports_values(host: &str, file: &str) -> ClientStep<()> {
-    let call = call(host, scripts::SUPPORTS_VALUES, vec![file.to_string()], b"");
-    simple_step("checking the version", call, |_| Ok(()))
-}
-
-pub(crate) fn supports_strict(host: &str) -> ClientStep<()> {
-    let call = call(host, scripts::SUPPORTS_STRICT, Vec::new(), b"");
-    simple_step("checking the version", call, |_| Ok(()))
-}
-
-pub(crate) fn supports_clog(host: &str) -> ClientStep<()> {
-    let call = call(host, scripts::SUPPORTS_CLOG, Vec::new(), b"");
-    simple_step("preparing log collection", call, |_| Ok(()))
-}
-
-pub(crate) fn supports_secrets(host: &str) -> ClientStep<()> {
-    let call = call(host, scripts::SUPPORTS_SECRETS, Vec::new(), b"");
-    simple_step("checking for age", call, |_| Ok(()))
+/// Checks that a member could decrypt secrets after a failover.
+pub(crate) fn require_age(host: &str) -> ClientStep<()> {
+    node_step("checking for age", host, scripts::REQUIRE_AGE, Vec::new(), b"")
 }
 
 /// Reads a file; `None`: there is none.
@@ -519,7 +484,7 @@ pub(crate) fn switch_key(host: &str, master: &ResolvedHost, key: &PublicKey) -> 
     })
 }
 
-/// A step on a member of the cluster, for [`crate::cluster`]. `what` names the step in error messages.
+/// A step without a result. `what` names the step in error messages.
 pub(crate) fn node_step(
     what: &'static str,
     node: &str,
@@ -527,27 +492,16 @@ pub(crate) fn node_step(
     args: Vec<String>,
     stdin: &[u8],
 ) -> ClientStep<()> {
-    ClientStep {
-        call: call(node, script, args, stdin),
-        read: Box::new(move |output| match output.status {
-            0 => Ok(()),
-            scripts::NOT_INSTALLED => Err(ClientError::NotInstalled),
-            scripts::NOT_ROOT => Err(ClientError::NotRoot),
-            _ => Err(failed(what, &output)),
-        }),
-    }
+    simple_step(what, call(node, script, args, stdin), |_| Ok(()))
 }
 
 /// Collects the facts for `--check`.
 pub(crate) fn collect_facts(host: &str, master: &ResolvedHost) -> ClientStep<ScriptOutput> {
-    ClientStep {
-        call: call(host, scripts::FACTS, to_words(&master.addresses), b""),
-        read: Box::new(|output| match output.status {
-            0 => Ok(output),
-            scripts::NOT_INSTALLED => Err(ClientError::NotInstalled),
-            _ => Err(failed("checking the system", &output)),
-        }),
-    }
+    simple_step(
+        CHECKING,
+        call(host, scripts::FACTS, to_words(&master.addresses), b""),
+        Ok,
+    )
 }
 
 fn name_and_addresses(master: &ResolvedHost) -> Vec<String> {

@@ -19,7 +19,7 @@ pub struct FetchFailure {
 }
 
 impl FetchFailure {
-    /// The cause is recognized by its text, because the events of released agents have it in no other form.
+    /// The cause is recognized by its text, because the events of the agent have it in no other form.
     fn decode(why: &str) -> Self {
         FetchFailure {
             why: clean(why),

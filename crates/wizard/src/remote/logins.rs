@@ -20,7 +20,6 @@ use dsau_fanout::fan::logins::Recorded as Login;
 
 const HOST_COMMENT: &str = " # ssh host ";
 const USER_COMMENT: &str = " # ssh user ";
-/// This comment comes last on the line, where version 0.3 looks for it.
 const PORT_COMMENT: &str = " # ssh port ";
 
 /// Parses `[USER@]HOST[:PORT]`, where the host is a name or an address.

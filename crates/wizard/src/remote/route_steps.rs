@@ -47,8 +47,8 @@ impl Sshd {
 pub(crate) struct Survey {
     pub name: String,
     pub key: Option<PublicKey>,
-    /// Its dsau has `cflink`. Otherwise the following fields are empty.
-    pub has_routes: bool,
+    /// False below `DSAU_ROOT`, where the following fields are empty.
+    pub has_port: bool,
     /// It is set up for the route ssh.
     pub is_linked: bool,
     /// The two ends of this login, as the client sees them.
@@ -70,7 +70,7 @@ pub(crate) fn survey(host: &str) -> ClientStep<Survey> {
             Ok(Survey {
                 name: value("name").unwrap_or_default().into(),
                 key: PublicKey::from_pem(&output.stdout),
-                has_routes: value("has-routes").is_some(),
+                has_port: value("has-port").is_some(),
                 is_linked: value("linked").is_some(),
                 source: address(0),
                 destination: address(2).zip(port).map(SocketAddr::from),

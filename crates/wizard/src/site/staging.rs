@@ -63,17 +63,6 @@ pub(crate) fn served_policy(paths: &Paths, host: Option<&str>, name: &str) -> Re
     fs::read(&path).map_err(WizardError::io(format!("cannot read {}", path.display())))
 }
 
-/// Returns a distributed file that an old client would leave readable for other users, if the site has one. Agents before version 0.4.0
-/// skip the rule that keeps such files private.
-pub(crate) fn file_that_old_clients_open(paths: &Paths) -> Result<Option<String>, WizardError> {
-    let Ok(master) = Master::find(paths) else {
-        return Ok(None);
-    };
-    let files =
-        staging::PrivateFiles::read(&master).map_err(WizardError::io("cannot check the modes of golden files"))?;
-    Ok(files.needing_values().next().map(|path| path.to_string()))
-}
-
 /// Copies the wizard's settings, such as `policyhost`, from the working tree to the revisions in use. Other edits in the working tree are
 /// not copied.
 pub(crate) fn publish_settings(paths: &Paths) -> Result<(), WizardError> {
@@ -138,7 +127,7 @@ pub(crate) fn find_master(paths: &Paths) -> Result<Master, WizardError> {
     Master::find(paths).map_err(|_| WizardError::NotMaster)
 }
 
-/// `--enable staging` and `--disable staging`. The caller has checked the other members.
+/// `--enable staging` and `--disable staging`.
 pub(crate) fn switch_staging(paths: &Paths, dialog: &mut dyn Dialog, on: bool) -> Result<(), WizardError> {
     let message = match (on, CurrentConfig::read(paths)?.policy_host) {
         (true, None) => {

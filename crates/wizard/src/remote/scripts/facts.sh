@@ -1,10 +1,11 @@
 # shellcheck shell=sh
-# Prints facts as lines of a keyword and a value: time, key, trusted keys at the master's addresses $@, policy files,
+# Prints facts as lines of a keyword and a value: time, version, key, trusted keys at the master's addresses $@, policy files,
 # cfservd, the last run of cfagent, failures to fetch, and the number of changes that a run would make now.
 R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
 date '+now %s'
 [ -x "$R/opt/dsau/sbin/cfagent" ] || exit 90
+"$R/opt/dsau/sbin/cfkey" --version </dev/null | sed 's/.* /version /'
 # One process for all digests.
 addresses=$*
 set -- "$work/ppkeys/localhost.pub"

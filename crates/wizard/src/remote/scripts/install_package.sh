@@ -1,32 +1,23 @@
 # shellcheck shell=sh
-# Installs the package on standard input. $1: deb or rpm, $2: its size, $3: the installed version, or empty.
-set -eu
-umask 022
-export LC_ALL=C DEBIAN_FRONTEND=noninteractive
+# shellcheck disable=SC2154 # daemons.sh and installation.sh set R, new and mode
+# Installs the package on standard input. $1: deb or rpm, $2: its size, $3: its version.
+export DEBIAN_FRONTEND=noninteractive
 # needrestart(1) would restart every service that still uses an outdated library.
 export NEEDRESTART_SUSPEND=1
-new=$(mktemp -d /var/tmp/dsau-install.XXXXXXXX)
-trap 'rm -rf "$new"' EXIT
-chmod 755 "$new"
-file=$new/dsau.$1
+file=$new/dsau.$1 version=$3
+require_room $(($2 / 1024))
 cat >"$file"
 exec </dev/null
 [ "$(wc -c <"$file")" -eq "$2" ] || { echo 'the package arrived truncated' >&2; exit 1; }
-if [ "$1" = deb ]; then
-    # shellcheck disable=SC2016
-    fields=$(dpkg-deb -W --showformat '${Package} ${Version} ${Architecture}' "$file")
-    own=$(dpkg --print-architecture)
-else
-    fields=$(rpm -qp --nosignature --qf '%{NAME} %{VERSION} %{ARCH}' "$file")
-    own=$(rpm --eval '%{_arch}')
+if [ "$mode" != install ]; then
+    mkdir "$new/root"
+    if [ "$1" = deb ]; then dpkg-deb -x "$file" "$new/root"; else rpm2cpio "$file" | (cd "$new/root" && cpio -id --quiet); fi
+    check_policy "$new/root/opt/dsau/bin/dsau" "$new/root/opt/dsau/sbin/cfservd"
+    size=$(du -sk "$new/root" | cut -f 1)
+    rm -rf "$new/root"
+    require_room "$size"
 fi
-read -r name version architecture <<END
-$fields
-END
-version=${version%%-*}
-[ "$name" = dsau ] || { echo "the package is $name, not dsau" >&2; exit 1; }
-[ "$architecture" = "$own" ] || { echo "its architecture is $own, and the package is for $architecture"; exit 94; }
-[ "$(printf '%s\n' "$3" "$version" | sort -V | tail -n 1)" != "$3" ] || exit 95
+
 if [ "$1" = deb ]; then
     # A new cloud machine may still be running its first upgrade.
     set -- apt-get install -y -q --no-remove --no-install-recommends --reinstall -o DPkg::Lock::Timeout=300 \
@@ -38,9 +29,11 @@ elif command -v zypper >/dev/null; then
 else
     set -- rpm -U
 fi
-if ! "$@" "$file" >"$new/said" 2>&1; then
+install_with() {
+    "$@" "$file" >"$new/said" 2>&1 && return
     grep -E -m 3 'Depends:|Conflicts:|^E: |[Ee]rror|Problem|nothing provides' "$new/said" | tr -s '\n ' ' ' >&2
     exit 1
-fi
-rm -rf /opt/dsau/share/installed-by-dsau-setup /opt/.dsau-install
-[ "$(/opt/dsau/bin/dsau --version)" = "dsau $version" ] || { echo "dsau $version does not run after its installation" >&2; exit 1; }
+}
+replace install_with "$@"
+rm -rf "$R/opt/dsau/share/installed-by-dsau-setup" "$R/opt/.dsau-install"
+[ "$("$R/opt/dsau/bin/dsau" --version)" = "dsau $version" ] || { echo "dsau $version does not run after its installation" >&2; exit 1; }

@@ -9,13 +9,23 @@ pub const NOT_ROOT: i32 = 91;
 pub const OTHER_ADDRESS: i32 = 92;
 /// Exit status of [`SET_UP`]: only the run of cfagent failed.
 pub const AGENT_FAILED: i32 = 93;
-/// Exit statuses of [`INSTALL_PACKAGE`], which has then changed nothing.
-pub const OTHER_ARCHITECTURE: i32 = 94;
-pub const UP_TO_DATE: i32 = 95;
+/// Exit statuses of [`INSTALL_PROGRAMS`] and [`INSTALL_PACKAGE`], which have then changed nothing.
+pub const BUSY: i32 = 94;
+pub const POLICY_REFUSED: i32 = 95;
 
-pub const INSPECT: &str = include_str!("inspect.sh");
-pub const INSTALL_PROGRAMS: &str = include_str!("install_programs.sh");
-pub const INSTALL_PACKAGE: &str = include_str!("install_package.sh");
+pub const INSPECT: &str = concat!(include_str!("daemons.sh"), include_str!("inspect.sh"));
+pub const DESCRIBE_PACKAGE: &str = include_str!("describe_package.sh");
+pub const INSTALL_PROGRAMS: &str = concat!(
+    include_str!("daemons.sh"),
+    include_str!("installation.sh"),
+    include_str!("install_programs.sh")
+);
+pub const INSTALL_PACKAGE: &str = concat!(
+    include_str!("daemons.sh"),
+    include_str!("installation.sh"),
+    include_str!("install_package.sh")
+);
+pub const PREVIEW: &str = concat!(include_str!("daemons.sh"), include_str!("preview.sh"));
 pub const FIREWALL: &str = include_str!("firewall.sh");
 pub const FIRST_RUN: &str = include_str!("first_run.sh");
 pub const STOP_SCHEDULE: &str = concat!(include_str!("stop_schedule.sh"), "stop_schedule\n");
@@ -84,10 +94,5 @@ pub const CHECK_STORAGE: &str = include_str!("check_storage.sh");
 pub const ACTIVATE_GROUP: &str = include_str!("activate_group.sh");
 pub const STORE_PACKAGE: &str = include_str!("store_package.sh");
 pub const RESTORE_MEMBER: &str = include_str!("restore_member.sh");
-pub const SUPPORTS_STAGING: &str = include_str!("supports_staging.sh");
-/// Fails if a member could not decrypt secrets.
-pub const SUPPORTS_SECRETS: &str = include_str!("supports_secrets.sh");
-pub const SUPPORTS_VALUES: &str = include_str!("supports_values.sh");
-/// Fails if a member could not serve a strict site.
-pub const SUPPORTS_STRICT: &str = include_str!("supports_strict.sh");
-pub const SUPPORTS_CLOG: &str = include_str!("supports_clog.sh");
+pub const REQUIRE_AGE: &str = include_str!("require_age.sh");
+pub const PREPARE_COLLECTOR: &str = include_str!("prepare_collector.sh");

@@ -5,8 +5,8 @@ R=${DSAU_ROOT:-}
 work=$R/var/opt/dsau/cfengine
 echo "name $(uname -n)"
 # Below DSAU_ROOT there is no sshd, and no port of its own.
-if [ -z "$R" ] && [ -x /opt/dsau/sbin/cflink ]; then
-    echo 'has-routes yes'
+if [ -z "$R" ]; then
+    echo 'has-port yes'
     [ ! -e "$work/link/master" ] || echo 'linked yes'
     echo "connection $(ssh_connection)"
     describe_sshd

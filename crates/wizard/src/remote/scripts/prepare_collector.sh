@@ -1,10 +1,6 @@
 # shellcheck shell=sh
 # Fails if this member could not collect the logs after a failover, or collects them already.
 R=${DSAU_ROOT:-}
-if ! "$R/opt/dsau/sbin/csync_wizard" --help | grep -qw clog; then
-    echo 'the installed dsau does not support --enable clog; upgrade it first' >&2
-    exit 1
-fi
 if "$R/sbin/init.d/clog" configured clogd; then
     echo "it is a log server already; move the package csync there, or run 'clog_wizard --disable' on it" >&2
     exit 1
