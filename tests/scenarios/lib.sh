@@ -214,11 +214,22 @@ release() { "$PROJECT/tests/scenarios/release" "$1"; }
 
 # install_version HOST TREE: replaces its files by those of an installation, as the package would.
 install_version() {
-    # The wizard takes this link as the sign of a version that knows routes.
-    lab sh "$1" 'rm -f /opt/dsau/sbin/cflink' </dev/null
     local extract='tar -x -C / --keep-directory-symlink --no-overwrite-dir'
     (cd "$2" && find opt usr -type d | tar -c --no-recursion -T -) | lab sh "$1" "$extract"
     # Each file is renamed into place. Pacemaker calls the agent meanwhile, and would block a package if that were half written.
     (cd "$2" && find opt usr ! -type d | tar -c --transform 's/$/.new/S' -T -) |
         lab sh "$1" "set -e; cd /; new=\$($extract -v); perl -le 'rename \$_, s/[.]new\$//r or die for split /\\n/, shift' \"\$new\""
+}
+
+# unpack_release HOST TREE: puts the programs of an installation into /root/release, as the archive of a release has them.
+unpack_release() {
+    tar -c -C "$2/opt/dsau/bin" dsau -C ../sbin cfservd | must "$1" 'mkdir -p /root/release && tar -x -C /root/release'
+}
+
+version_of() { "$1/opt/dsau/bin/dsau" --version | cut -d ' ' -f 2; }
+
+# runs_version HOST TREE: the host has the version of that installation, and its cfservd and cfexecd run the installed programs.
+runs_version() {
+    must "$1" "dsau --version | grep -x 'dsau $(version_of "$2")' && for name in cfservd cfexecd; do
+        readlink /proc/\$(cat /var/opt/dsau/cfengine/\$name.pid)/exe | grep -v deleted || exit; done"
 }
