@@ -4,6 +4,7 @@
 //!
 //! | module | owns |
 //! |---|---|
+//! | `migration` | the state of earlier releases: [`migrate`] |
 //! | `phases` | a whole run, [`run()`]: `cf.preconf`, `SplayTime`, reading the policy, update phase, main phase, exit status |
 //! | `schedule` | one phase: the passes through the action sequence, and the life of each promise |
 //! | `actions` | the actions, and their table, [`ACTIONS`] |
@@ -35,6 +36,7 @@ pub mod changes;
 mod commands;
 pub mod going_back;
 mod method_call;
+mod migration;
 mod objects;
 mod options;
 mod phases;
@@ -55,6 +57,7 @@ use revisions::trial::Fetch;
 
 pub use action::{Action, Promises, Work};
 pub use actions::{ACTIONS, editfiles};
+pub use migration::migrate;
 pub use options::RunOptions;
 pub use phases::{Ending, Setup, exit_status};
 pub use records::listed::{dismiss_leftovers, read_leftovers};

@@ -1,6 +1,6 @@
 //! The last attempt of `cfrun` to reach each host, for `--retry` and the overview.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -10,8 +10,6 @@ use dsau_base::hosts::CfrunHost;
 use dsau_transfer::state::Store;
 
 const FILE: &str = "attempts";
-/// The list of failed hosts that earlier versions kept in the state directory.
-const OLD_FILE: &str = "cfrun";
 
 /// How a call ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +26,7 @@ pub enum AttemptResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attempt {
-    /// In seconds since the epoch; 0 if an earlier version recorded it.
+    /// In seconds since the epoch; 0 if it is not known.
     pub at: i64,
     /// Milliseconds to add to `at`, which is the end of the call.
     pub at_millis: u16,
@@ -78,23 +76,6 @@ pub fn forget(records: &Path, name: &str) -> io::Result<()> {
     update(records, |known| known.retain(|key, _| !is_host(key)))
 }
 
-fn update(records: &Path, change: impl FnOnce(&mut Attempts)) -> io::Result<()> {
+pub(crate) fn update(records: &Path, change: impl FnOnce(&mut Attempts)) -> io::Result<()> {
     Store::open(records)?.update(FILE, change)
-}
-
-/// Moves the list of an earlier version from a state directory into the records.
-pub fn import(state: &Path, records: &Path) -> io::Result<()> {
-    #[derive(Deserialize)]
-    struct FailedHosts {
-        failed: BTreeSet<String>,
-    }
-    let Some(old) = Store::load::<Option<FailedHosts>>(&state.join(OLD_FILE)) else {
-        return Ok(());
-    };
-    update(records, |known| {
-        for key in old.failed {
-            known.entry(key).or_default();
-        }
-    })?;
-    Store::open(state)?.remove(OLD_FILE)
 }

@@ -10,6 +10,7 @@
 //! | `checkout`, `secrets` | git and age |
 //! | `downloads`, `databases` | the store of unpacked downloads; the releases that each database has been given |
 //! | `records`, `lock`, `relocation` | where the records are, who may change them, and moving them |
+//! | `migration` | the records of earlier releases |
 //! | `history` | the earlier pushes, with their trees |
 //! | `shared` | copy-on-write for large tables |
 
@@ -25,6 +26,7 @@ pub mod fleet;
 pub mod groups;
 pub mod history;
 mod lock;
+mod migration;
 pub mod names;
 pub mod push;
 mod records;
@@ -38,5 +40,6 @@ pub mod staging;
 mod testing;
 
 pub use lock::PushLock;
+pub use migration::import_failures;
 pub use records::{Master, NotMaster};
 pub use registry::UnlistedKey;

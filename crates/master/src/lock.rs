@@ -11,7 +11,6 @@ use crate::history::{Outcome, Push};
 use dsau_base::sys::accounts::caller;
 use dsau_base::sys::lock;
 use dsau_transfer::fsx::Dir;
-use dsau_transfer::state::Store;
 
 /// The most bytes that are read of the description of the holder.
 const MAX_HOLDER: u64 = 500;
@@ -21,13 +20,27 @@ pub struct PushLock(File);
 
 impl PushLock {
     /// Takes the lock for `purpose`. If it is held, `wait` gets a description of the holder and decides whether to wait; otherwise
-    /// the error is [`io::ErrorKind::WouldBlock`].
+    /// the error is [`io::ErrorKind::WouldBlock`]. The holder finds the records migrated; gated ones are refused.
     pub fn acquire(master: &Master, purpose: &str, wait: &mut dyn FnMut(&str) -> bool) -> io::Result<PushLock> {
-        let store = Store::open(master.records())?;
-        let mut file = Dir::open(store.dir())?.open_or_create(b"push.lock".as_bstr(), 0o600)?;
+        if master.is_gated()? {
+            return Err(io::Error::other("not all nodes of the cluster are upgraded"));
+        }
+        let lock = PushLock::acquire_ungated(master, purpose, wait)?;
+        master.migrate_under(&lock)?;
+        Ok(lock)
+    }
+
+    /// As [`PushLock::acquire`], for records of any release.
+    pub(crate) fn acquire_ungated(
+        master: &Master,
+        purpose: &str,
+        wait: &mut dyn FnMut(&str) -> bool,
+    ) -> io::Result<PushLock> {
+        master.create_records()?;
+        let mut file = Dir::open(master.records())?.open_or_create(b"push.lock".as_bstr(), 0o600)?;
         if !lock::try_exclusive(&file)? {
             let mut holder = String::new();
-            let _ = File::open(store.dir().join("push.lock"))?
+            let _ = File::open(master.records().join("push.lock"))?
                 .take(MAX_HOLDER)
                 .read_to_string(&mut holder);
             if !wait(&holder) {

@@ -7,10 +7,9 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::attempts;
 use crate::history::{Contents, Push, PushLog, RecentTrees, TreeState};
 use dsau_base::sys::Paths;
-use dsau_transfer::state::Store;
+use dsau_transfer::state::{Store, is_migrated};
 
 /// The control script of the package `csync`, which every member has.
 const PACKAGE_SCRIPT: &str = "/etc/cmcluster/csync/csync";
@@ -150,14 +149,13 @@ impl Master {
             .unwrap_or_default()
     }
 
-    /// Opens the history. Records that an earlier version kept in the state directory of this machine are merged into it.
+    /// Opens the history. Fails for the records of a later release.
     pub fn push_log(&self) -> io::Result<PushLog> {
+        is_migrated(&self.records)?;
         Store::open(&self.records)?;
         let mut log = PushLog::open(&self.records, &self.tree, self.recent_trees.clone())?;
         // The log uses a clone of this master's `Contents`, because each clone knows what the others have added.
         log.contents = self.contents();
-        log.import(&self.paths.state())?;
-        attempts::import(&self.paths.state(), &self.records)?;
         Ok(log)
     }
 }

@@ -59,7 +59,7 @@ pub(crate) struct Handover {
     pub to: Option<String>,
 }
 
-/// One host. Version 0.4 reads and writes these records too.
+/// One host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// The addresses of its name at which its key has been seen.

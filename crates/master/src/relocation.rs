@@ -1,38 +1,23 @@
-//! Moves the records: from an earlier version, to the package of a cluster, and back.
+//! Moves the records to the package of a cluster, and back.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
-use crate::history::{Retention, remove_all};
-use crate::records::TARGETS;
+use crate::history::remove_all;
 use crate::{Master, PushLock};
 use dsau_transfer::fsx::Dir;
 
 impl Master {
-    /// Called when a node starts to run the package. If the node has a history of an earlier version, that history is imported.
-    /// Earlier versions kept no trees on a package. So the tree that clients have now is recorded, which lets the next push be rolled back.
-    pub fn take_over(&self) -> io::Result<()> {
-        if !self.paths().state().join("pushes").exists() {
-            return Ok(());
-        }
-        let lock = PushLock::acquire(self, "upgrade of the history", &mut |_| true)?;
-        let log = self.push_log()?;
-        let is_staged = self.records().join(TARGETS).exists();
-        // A push with the tree 0 has no recorded tree.
-        if !is_staged && log.pushes()?.last().is_some_and(|last| last.tree == 0) {
-            let frozen = log.freeze(Retention::History)?;
-            let number = log.record(lock.entry(), &frozen)?;
-            log.conclude(number, "recorded at the upgrade", false)?;
-        }
-        Ok(())
-    }
-
     /// Copies the records to another place of the master, for a conversion to a package or back. Records that are there already
     /// are kept as `records.old`.
     pub fn copy_records_to(&self, to: &Master) -> io::Result<()> {
-        let _lock = PushLock::acquire(self, "conversion of the master", &mut |_| true)?;
+        let lock = PushLock::acquire_ungated(self, "conversion of the master", &mut |_| true)?;
+        // Gated records are copied as they are, and the single master migrates its copy.
+        if !self.is_gated()? {
+            self.migrate_under(&lock)?;
+        }
         let _log = self.push_log()?;
         let partial = to.records().with_extension("new");
         remove_all(&partial)?;
@@ -83,6 +68,22 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::testing::Site;
+
+    #[test]
+    fn conversions_are_not_gated() {
+        let site = Site::new();
+        site.record();
+        let package = Master::on_package(site.master.paths(), &site.master.paths().at("/csync"));
+        site.master.copy_records_to(&package).unwrap();
+        assert!(!package.is_gated().unwrap());
+
+        let mark = package.records().join("release");
+        fs::write(&mark, "0.1\n").unwrap();
+        assert!(PushLock::acquire(&package, "push", &mut |_| true).is_err());
+        package.copy_records_to(&site.master).unwrap();
+        assert_eq!(fs::read_to_string(&mark).unwrap(), "0.1\n");
+        assert!(PushLock::acquire(&site.master, "push", &mut |_| true).is_ok());
+    }
 
     #[test]
     fn records_survive_a_conversion_and_back() {

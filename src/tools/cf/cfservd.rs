@@ -103,8 +103,12 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     dsau_base::log::init(c"cfservd", level);
     memory::map_large_buffers();
 
-    // If the policy has errors, the last valid policy is used, so that this host can still be reached and repaired.
     let mut policy = Policy::new(&options);
+    if !options.parse_only {
+        state::is_migrated(&policy.paths.state()).map_err(|error| Fail::new(Exit::Policy, error))?;
+    }
+
+    // If the policy has errors, the last valid policy is used, so that this host can still be reached and repaired.
     let config = match policy.read() {
         Ok(config) => config,
         Err(errors) => {
@@ -253,6 +257,9 @@ impl Daemon {
         }
 
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+        if let Err(error) = dsau_agent::migrate(&self.policy.paths.state()) {
+            warn!("cannot migrate the state of this host: {error}");
+        }
         // A revision on trial is reverted unless the master confirms it. The agent that waits for the confirmation does not
         // survive a reboot, so it is started again here.
         if dsau_agent::trial::is_pending(&self.policy.paths.state())

@@ -19,9 +19,7 @@ struct Loan {
     dir: OsString,
     /// The trees that the service watches.
     scope: Vec<OsString>,
-    /// The links that the service watches: the path, and for a [`Pattern::FutureLink`] also its `rest`. A caller of version 0.4.0, which
-    /// may just have been upgraded, sends none.
-    #[serde(default)]
+    /// The links that the service watches: the path, and for a [`Pattern::FutureLink`] also its `rest`.
     links: Vec<(OsString, Option<OsString>)>,
     /// The service has rejected changes, which the caller holds back; see [`Journal::is_contested`].
     is_contested: bool,

@@ -36,7 +36,7 @@ pub struct Mark {
     pub offset: u64,
     /// The first bytes of the file, up to [`HEAD`].
     pub head: Vec<u8>,
-    /// The digest of the [`WINDOW`] at the start and the one before the offset. The state of version 0.3.0 has none.
+    /// The digest of the [`WINDOW`] at the start and the one before the offset. An imported state has none.
     digest: Option<String>,
 }
 

@@ -89,12 +89,16 @@ pub struct Progress {
     /// The mount point, if it is on a file system of a cluster package.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<PathBuf>,
-    /// Only in the state of version 0.3.0: the ID that the lines of this file have in the journal.
-    #[serde(skip_serializing)]
-    pub id: Option<String>,
-    /// Only in the state of version 0.3.0: the time after which rotations are unread.
-    #[serde(skip_serializing)]
-    pub since: Option<SystemTime>,
+    /// Only after an import of the state.
+    #[serde(skip)]
+    pub unread: Option<Unread>,
+}
+
+/// The rotations of a log that were written after these times have not been read, although its setting is new.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unread {
+    pub plain: SystemTime,
+    pub packed: SystemTime,
 }
 
 impl Progress {
@@ -163,8 +167,7 @@ impl Followed {
             owner: None,
             durable: None,
             disk: None,
-            id: None,
-            since: None,
+            unread: None,
         })
     }
 

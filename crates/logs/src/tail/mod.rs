@@ -6,6 +6,7 @@
 mod content;
 mod disks;
 mod file;
+mod import;
 mod logs;
 mod scan;
 mod state;
@@ -48,7 +49,6 @@ pub struct Tailer {
     settings: BTreeMap<PathBuf, SystemTime>,
     copies: BTreeSet<(u64, Stamp)>,
     directories: BTreeSet<PathBuf>,
-    upgraded: Option<SystemTime>,
     state_file: StateFile,
     /// The state was damaged, and no scan has completed since.
     is_state_lost: bool,
@@ -92,7 +92,6 @@ impl Tailer {
             settings: state.settings,
             copies: state.copies,
             directories: state.directories,
-            upgraded: state.upgraded,
             state_file,
             is_state_lost,
             saved: State::default(),
@@ -186,7 +185,6 @@ impl Tailer {
             known: &self.settings,
             copies: &mut self.copies,
             unread: HashSet::new(),
-            upgraded: self.upgraded,
             skip_all: self.is_state_lost,
             out: &mut self.spool.pending,
             problems,
@@ -247,7 +245,6 @@ impl Tailer {
             settings: self.settings.clone(),
             copies: self.copies.clone(),
             directories: self.directories.clone(),
-            upgraded: None,
         };
         if state != self.saved {
             self.state_file.save(&state)?;

@@ -73,8 +73,6 @@ pub struct Scan<'a> {
     pub copies: &'a mut BTreeSet<(u64, Stamp)>,
     /// The logs of which this scan has given up a file that was not read at all.
     pub unread: HashSet<PathBuf>,
-    /// See [`super::state::State::upgraded`].
-    pub upgraded: Option<SystemTime>,
     /// The state is lost: all logs start at their ends.
     pub skip_all: bool,
     pub out: &'a mut Vec<u8>,
@@ -98,10 +96,9 @@ impl Scan<'_> {
             return Err(Changed);
         }
 
-        // Only files from the state of version 0.3.0 have a `since`.
         let progress = self.files.iter().map(|file| &file.progress);
-        let since: HashMap<PathBuf, SystemTime> = progress
-            .filter_map(|file| Some((file.log.path.clone(), file.since?)))
+        let since: HashMap<PathBuf, _> = progress
+            .filter_map(|file| Some((file.log.path.clone(), file.unread?)))
             .collect();
 
         // Open files are accounted for.

@@ -7,14 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
-use bstr::ByteSlice;
 use dsau_base::digest::{blake3, hex};
 use serde::{Deserialize, Serialize};
 
 use super::file::{Progress, Stamp};
+use super::import;
 use crate::Error;
 use crate::error::optional;
 use crate::spool::{self, Position};
@@ -39,9 +38,6 @@ pub struct State {
     #[serde(default)]
     pub disks: BTreeMap<PathBuf, Option<String>>,
     pub spool: Option<Position>,
-    /// When version 0.3.0 saved this state.
-    #[serde(skip)]
-    pub upgraded: Option<SystemTime>,
 }
 
 /// The content of the state file. `files` replaces [`State::files`], and refers to the base.
@@ -95,15 +91,9 @@ impl StateFile {
             return Ok(Some(State::default()));
         };
 
-        // Version 0.3.0 saved a plain list of files.
-        if let Ok(mut files) = serde_json::from_slice::<Vec<Progress>>(&bytes) {
-            for file in &mut files {
-                file.mark.offset = file.id.as_deref().and_then(journal_offset).unwrap_or(file.mark.offset);
-            }
-            let upgraded = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
+        if let Some(files) = import::files(&self.path, &bytes) {
             return Ok(Some(State {
                 files,
-                upgraded,
                 ..State::default()
             }));
         }
@@ -187,23 +177,4 @@ fn write(path: &Path, value: &impl Serialize) -> Result<Vec<u8>, Error> {
     let bytes = serde_json::to_vec(value).map_err(Error::io("write", path))?;
     dsau_base::sys::replace(path, &bytes, 0o600).map_err(Error::io("write", path))?;
     Ok(bytes)
-}
-
-/// The offset of the last line that version 0.3.0 has written to the journal for the file `id`. If that version was killed, the journal
-/// is ahead of its state file, so this offset is preferred.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "it searches the whole journal, and without its answer lines would be sent twice"
-)]
-fn journal_offset(id: &str) -> Option<u64> {
-    let mut command = Command::new("journalctl");
-    command.args(["-q", "-n1", "-oexport", "--output-fields=CLOG_OFFSET", "_UID=0"]);
-    let output = command
-        .arg(format!("CLOG_FILE_ID={id}"))
-        .stdin(Stdio::null())
-        .output()
-        .ok()?
-        .stdout;
-    let offset = output.lines().find_map(|line| line.strip_prefix(b"CLOG_OFFSET="));
-    offset?.to_str().ok()?.parse().ok()
 }

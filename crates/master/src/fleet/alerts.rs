@@ -17,9 +17,9 @@ use dsau_transfer::state::{Pause, Store};
 use outages::Outages;
 
 const FILE: &str = "alerts";
-/// The failures that were reported. They have a file of their own, because members of a cluster that run 0.3.0 read and rewrite [`FILE`].
+/// The failures that were reported.
 const FAILURES_FILE: &str = "alerted-failures";
-/// Likewise for the pauses that were reported, each as its host, user and beginning.
+/// The pauses that were reported, each as its host, user and beginning.
 const PAUSES_FILE: &str = "alerted-pauses";
 /// Seconds after which a pause without an end is reported, because the administrator may have forgotten it.
 const LONG_PAUSE: i64 = 24 * 3600;

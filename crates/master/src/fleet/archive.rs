@@ -51,7 +51,7 @@ pub struct StoredReport {
     pub received: i64,
     /// Milliseconds to add to `received`.
     pub received_millis: u16,
-    /// The number that orders this report among the reports and calls of this master. It is 0 in a record of version 0.3.
+    /// The number that orders this report among the reports and calls of this master. With 0, the report is ordered by its arrival.
     pub sequence: i64,
     /// Seconds between reports.
     pub interval: RunningAverage,
@@ -153,11 +153,6 @@ fn pushed_file_of(name: &str) -> String {
     file_of(&[b"push ", name.to_ascii_lowercase().as_bytes()])
 }
 
-/// The file of version 0.2.
-fn old_file_of(key: &[u8]) -> String {
-    format!("{FOLDER}/{}", &blake3::hash(key).to_hex()[..32])
-}
-
 impl Archive {
     /// The archive in this directory: the state directory, or the records of the master. To file reports, use
     /// [`Archive::of_node`] or [`Archive::of_master`], which keep the order between the two.
@@ -208,7 +203,7 @@ impl Archive {
             Some(known) => known,
             None => {
                 self.make_room(&file)?;
-                take_old(&store, key, address, name)?
+                StoredReport::default()
             }
         };
         if !name.is_empty() {
@@ -397,17 +392,6 @@ fn is_name_of(recorded: &str, host: &str, reports: &[&StoredReport]) -> bool {
     !are_two && Namesakes::among(full_names).means(recorded, host) && HostName::new(host).can_mean(recorded)
 }
 
-/// Removes the record that version 0.2 kept for this host, and returns it or an empty one.
-fn take_old(store: &Store, key: &[u8], address: &str, name: &str) -> io::Result<StoredReport> {
-    let file = old_file_of(key);
-    match read::<StoredReport>(store, &file)
-        .filter(|old| old.address == address || HostName::new(&old.name).is_alike(name))
-    {
-        Some(stored) => store.remove(&file).map(|()| stored),
-        None => Ok(StoredReport::default()),
-    }
-}
-
 fn modified(path: &Path) -> Option<SystemTime> {
     path.metadata().and_then(|meta| meta.modified()).ok()
 }
@@ -464,19 +448,6 @@ mod tests {
         assert_eq!((one.interval.count, one.interval.average, one.runs.len()), (2, 60.0, 3));
         assert_eq!(archive.retire("N2.example.com").unwrap(), 1);
         assert_eq!(archive.forget(300).unwrap(), 1);
-    }
-
-    #[test]
-    fn record_of_an_older_master_is_continued() {
-        let dir = tempfile::tempdir().unwrap();
-        let old = br#"{"address":"10.0.0.1","name":"c1","received":50,"failing_since":40,"report":{"failed":1}}"#;
-        let store = Store::open(dir.path()).unwrap();
-        store.cache(&old_file_of(b"key"), old).unwrap();
-        let archive = Archive::below(dir.path());
-        assert_eq!(archive.all().unwrap()[0].report.failed, 1);
-        archive.file(b"key", "10.0.0.1", "", report(1, 0), 100).unwrap();
-        let all = archive.all().unwrap();
-        assert_eq!((all.len(), &*all[0].name, all[0].failing_since), (1, "c1", 40));
     }
 
     #[test]

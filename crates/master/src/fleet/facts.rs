@@ -21,7 +21,7 @@ pub struct Facts {
     pub uptime: u64,
     /// `None` if the host cannot tell.
     pub reboot_needed: Option<bool>,
-    /// Empty if none is needed, and from agents before 0.6.0.
+    /// Empty if none is needed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reboot_reason: String,
     pub updates: Option<Updates>,

@@ -1,7 +1,7 @@
 //! The order of reports and calls. Each gets a sequence number on the master, so neither the clock nor the state of a client matters.
 //!
-//! The numbers are a hybrid logical clock: the time in milliseconds, but always above every earlier number. Records of version 0.3,
-//! which have only a time, are therefore on the same scale. Each of the two archives has a counter, because `cfservd` cannot write
+//! The numbers are a hybrid logical clock: the time in milliseconds, but always above every earlier number. Records that
+//! have only a time are therefore on the same scale. Each of the two archives has a counter, because `cfservd` cannot write
 //! the records of a cluster; a new number is above both.
 
 use std::fs::File;

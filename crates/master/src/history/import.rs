@@ -1,19 +1,18 @@
-//! Merges the history that earlier versions kept in the state directory of each machine. The members of a cluster each have
-//! one, with their own numbers.
+//! A step of the migration: merges the history that releases up to 0.2 kept in the state directory of each machine. The members of a
+//! cluster each have one, with their own numbers.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::content::remove_all;
 use super::log::{LOG, PushLog, Pushes, file_of};
 use super::{Push, TreeState};
 use dsau_transfer::fsx::Dir;
 
 impl PushLog {
     /// Moves the history in a state directory into this one. Its pushes are inserted by their times, under new numbers; known
-    /// pushes keep theirs. An interrupted import is completed by the next one.
+    /// pushes keep theirs. An interrupted import is completed by the next one. The caller removes the old directory.
     pub(crate) fn import(&self, state: &Path) -> io::Result<()> {
         if !state.join("pushes").join(LOG).exists() {
             return Ok(());
@@ -68,8 +67,7 @@ impl PushLog {
             Dir::open(self.store.dir())?.sync_file_system()?;
             self.store.update(LOG, |log: &mut Pushes| log.pushes = pushes)?;
         }
-        old.store.remove(LOG)?;
-        remove_all(old.store.dir())
+        old.store.remove(LOG)
     }
 
     fn import_tree(&self, old: &PushLog, number: u64, state: TreeState) -> io::Result<()> {

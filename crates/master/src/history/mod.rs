@@ -16,7 +16,7 @@
 //! | `restore` | making the tree what it was |
 //! | `paths`, `influences` | the pushes that changed a path; what a path of the hosts depends on |
 //! | `snapshot` | a private copy of a tree, which a push checks and stores |
-//! | `import` | the history of earlier versions |
+//! | `import` | the history of releases up to 0.2, for the migration |
 
 mod classes;
 mod content;

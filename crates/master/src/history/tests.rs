@@ -191,10 +191,10 @@ fn histories_of_members_are_merged() {
 
     site.write("motd", "single");
     member(&[(20, false), (40, false)]);
-    drop(site.master.push_log().unwrap());
+    site.master.push_log().unwrap().import(&state).unwrap();
     member(&[(10, true), (30, false)]);
     site.write("motd", "good");
-    site.master.take_over().unwrap();
+    site.master.migrate().unwrap();
     assert!(!state.join("pushes").exists());
     site.write("motd", "bad");
     site.record();

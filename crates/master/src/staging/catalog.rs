@@ -23,6 +23,7 @@ const MAX_ENTRIES: usize = 250_000;
 /// The revisions of this machine, if it is a master with staging.
 pub struct Catalog {
     paths: Paths,
+    is_dry: bool,
     snapshot: Mutex<Option<Arc<Snapshot>>>,
     /// The targets that a preview would set.
     preview: Mutex<Option<Arc<Snapshot>>>,
@@ -34,17 +35,45 @@ impl Catalog {
     pub fn new(paths: &Paths) -> Catalog {
         Catalog {
             paths: paths.clone(),
+            is_dry: false,
             snapshot: Mutex::default(),
             preview: Mutex::default(),
             trees: Mutex::default(),
         }
     }
 
+    /// For a dry run, which reads the records of an earlier release as they are, and writes nothing.
+    pub(super) fn dry(self, is_dry: bool) -> Catalog {
+        Catalog { is_dry, ..self }
+    }
+
     /// The revision that a client gets now; `None` if this machine serves its working tree, or is not a master.
     pub fn assign(&self, client: Client<'_>) -> Result<Option<Assignment>, StagingError> {
+        let Ok(master) = Master::find(&self.paths) else {
+            return Ok(None);
+        };
+        self.prepare(&master)?;
         Ok(self
-            .snapshot(TARGETS, &self.snapshot)?
+            .snapshot(master, TARGETS, &self.snapshot)?
             .map(|snapshot| Assignment::of(snapshot, client)))
+    }
+
+    /// Fails unless the records may be served. Those of a single master are migrated first; a server cannot write those of a package.
+    fn prepare(&self, master: &Master) -> Result<(), StagingError> {
+        let is_gated = master.is_gated().map_err(|source| StagingError::Read {
+            path: master.records().into(),
+            source,
+        })?;
+        if self.is_dry {
+            return Ok(());
+        }
+        if is_gated {
+            return Err(StagingError::Gated);
+        }
+        if !master.is_package() {
+            master.migrate()?;
+        }
+        Ok(())
     }
 
     /// Assigns the revision with this ID, if the client may ask for it. Besides its own revision, a client may ask for that of a preview,
@@ -54,8 +83,9 @@ impl Catalog {
             return Ok(assignment.clone());
         }
 
-        let preview = if is_active(&assignment.snapshot.master) {
-            self.snapshot(PREVIEW, &self.preview)?
+        let master = &assignment.snapshot.master;
+        let preview = if is_active(master) {
+            self.snapshot(master.clone(), PREVIEW, &self.preview)?
         } else {
             None
         };
@@ -71,13 +101,10 @@ impl Catalog {
     /// The targets in `file` of the records. They are read again only if the file has changed since they were put in `cache`.
     fn snapshot(
         &self,
+        master: Master,
         file: &str,
         cache: &Mutex<Option<Arc<Snapshot>>>,
     ) -> Result<Option<Arc<Snapshot>>, StagingError> {
-        let Ok(master) = Master::find(&self.paths) else {
-            return Ok(None);
-        };
-
         let path = master.records().join(file);
         let unreadable = |source| StagingError::Read {
             path: path.clone(),
@@ -110,8 +137,11 @@ impl Catalog {
             return Ok(None);
         };
 
-        // Targets exist, so staging is on. A master that was upgraded lacks the mark that says so. If this fails, the next push sets it.
-        let _ = mark::mark(&master);
+        // Targets exist, so staging is on. An upgrade, a restore or a conversion may leave a master without the mark that says so. If this
+        // fails, the next push sets it.
+        if !self.is_dry {
+            let _ = mark::mark(&master);
+        }
         let real = |path: &Path| path.canonicalize().map_err(unreadable);
         let real = [real(master.tree())?, real(master.records())?];
         *cached = Some(Arc::new(Snapshot::new(stamp, master, real, targets)));

@@ -23,9 +23,14 @@ pub struct LocalRevision {
 }
 
 impl LocalRevision {
-    /// `None` without staging. `candidate` is the ID of the tree that a preview reads.
-    pub fn open(paths: &Paths, candidate: Option<&str>, outside: Local) -> Result<Option<Self>, SourceError> {
-        let catalog = Catalog::new(paths);
+    /// `None` without staging. `candidate` is the ID of the tree that a preview reads. A dry run migrates no records.
+    pub fn open(
+        paths: &Paths,
+        candidate: Option<&str>,
+        is_dry: bool,
+        outside: Local,
+    ) -> Result<Option<Self>, SourceError> {
+        let catalog = Catalog::new(paths).dry(is_dry);
         // Without staging there is no assignment. Ask for an unknown client first, so that the facts of this machine are detected only if
         // they are needed.
         if catalog.assign(Client::Unknown).map_err(io::Error::other)?.is_none() {

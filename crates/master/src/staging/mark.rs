@@ -27,8 +27,7 @@ pub(crate) fn unmark(master: &Master) -> io::Result<()> {
 
 /// For a master whose targets were not found: fails if they are lost, which is so if the mark says that staging is on.
 ///
-/// Version 0.4 does not remove the mark when it disables staging. But every version writes [`KNOWN_HOSTS`] then, so that file also shows
-/// that staging is off.
+/// [`KNOWN_HOSTS`] is written before the targets are removed, so it shows that staging is off even if a kill has left the mark.
 pub(super) fn check_disabled(master: &Master) -> Result<(), StagingError> {
     if !master.staging_mark().exists() || master.records().join(KNOWN_HOSTS).exists() {
         return Ok(());

@@ -15,6 +15,7 @@
 //! | `stopped`, `stopped_edits` | whether a tree has a change that was stopped or rolled back; the objects of such a change |
 //! | `update` | changing the targets: [`Staging`] |
 //! | `setup` | the changes of the wizard: [`enable`], [`amend`] |
+//! | `import` | the targets of release 0.3, for the migration |
 //! | `mark` | whether missing targets are lost or disabled |
 //! | `registration`, `listing` | updating the registry of hosts; showing it |
 //! | `review` | what a push should warn about: [`Review`] |
@@ -33,6 +34,7 @@ pub(crate) mod changes;
 mod decrypted;
 mod departures;
 mod frozen;
+mod import;
 mod listing;
 mod local;
 mod mark;
@@ -59,6 +61,7 @@ use std::io;
 use std::path::PathBuf;
 
 use bstr::BString;
+use dsau_base::version::Release;
 
 pub use crate::registry::Conflict;
 pub use assignment::{Assignment, Client};
@@ -105,6 +108,12 @@ pub enum StagingError {
     NoPolicy,
     #[error("the revision for this run is no longer available to this host")]
     Withdrawn,
+    /// The records are gated. The text is fit for clients.
+    #[error(
+        "the master serves no files until all nodes of its cluster run dsau {}",
+        Release::ours()
+    )]
+    Gated,
     #[error("{0}")]
     Privacy(review::AudienceRefusal),
     #[error(transparent)]

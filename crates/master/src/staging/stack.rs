@@ -6,11 +6,8 @@
 //! The wizard can *amend* a revision: it changes only the master's own settings in it, which gives a revision with a new number. The
 //! *origin* of an entry is the number of its revision before all amendments.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
-use crate::history::Push;
 use dsau_base::sys::clock;
 use dsau_transfer::fsx::Revision;
 
@@ -69,7 +66,7 @@ pub(super) struct Target {
     pub earlier: Vec<(u64, i64)>,
     /// While the revision is not confirmed: the seconds after which the host reverts.
     pub trial: Option<u64>,
-    /// The oldest entry comes first, and the last one has `revision`. The stack is empty in targets that version 0.3 has written.
+    /// The oldest entry comes first, and the last one has `revision`. Only unmigrated targets have none.
     #[serde(default)]
     pub stack: Vec<Entry>,
     /// The generations that were taken off the stack, the latest last.
@@ -78,7 +75,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    fn move_to(&mut self, revision: u64) {
+    pub fn move_to(&mut self, revision: u64) {
         if revision != self.revision {
             let now = i64::try_from(clock::now()).unwrap_or(i64::MAX);
             self.earlier.insert(0, (self.revision, now));
@@ -179,13 +176,8 @@ impl Target {
 
     /// Ends a trial that was not confirmed.
     pub fn expire(&mut self) {
-        match (self.trial.take(), self.earlier.first()) {
-            // A target of version 0.3 has no stack, and returns to its previous revision.
-            (Some(_), Some((previous, _))) if self.stack.is_empty() => self.move_to(*previous),
-            (Some(_), _) => {
-                self.truncate(self.stack.len().saturating_sub(1));
-            }
-            (None, _) => {}
+        if self.trial.take().is_some() {
+            self.truncate(self.stack.len().saturating_sub(1));
         }
     }
 
@@ -202,76 +194,11 @@ impl Target {
             ..Target::default()
         })
     }
-
-    /// Version 0.3 kept no stack, only the list `earlier`. This builds the stack by replaying that list, the oldest revision first. Each
-    /// generation gets the number of its revision, as it has on the hosts.
-    pub fn derive_stack(&mut self, ids: &BTreeMap<u64, String>, pushes: &[Push]) {
-        let push_of = |number: u64| pushes.iter().find(|push| push.number == number);
-        let earlier = self.earlier.iter().rev().map(|(revision, _)| *revision);
-        for revision in earlier.chain([self.revision]) {
-            let push = push_of(revision);
-            let restored = push
-                .and_then(|push| push_of(push.restores))
-                .map(|restored| restored.tree);
-            let is_same =
-                |entry: &Entry| ids.get(&entry.revision) == ids.get(&revision) || Some(entry.push) == restored;
-            let is_amended = push.is_some_and(|push| push.outcome.is_amendment());
-
-            // A return to an earlier tree replaces the entry of that tree, and an amendment replaces the top entry.
-            let replaced = match self.stack.iter().rposition(is_same) {
-                None if is_amended => self.stack.len().checked_sub(1),
-                same => same,
-            };
-            // The new entry inherits the push and the origin of the entry that it replaces. That entry and all above it are dropped.
-            let push = replaced.map_or(restored.unwrap_or(revision), |at| self.stack[at].push);
-            let origin = replaced.map_or(revision, |at| self.stack[at].origin);
-            self.stack.retain(|entry| entry.push < push);
-            for entry in &mut self.stack {
-                entry.has_old_settings |= is_amended;
-            }
-
-            self.stack.push(Entry {
-                generation: revision,
-                push,
-                revision,
-                origin,
-                ..Entry::default()
-            });
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn derived(moves: &[u64], ids: &str, pushes: &[Push]) -> Vec<u64> {
-        let (last, earlier) = moves.split_last().unwrap();
-        let mut target = Target {
-            revision: *last,
-            earlier: earlier.iter().rev().map(|revision| (*revision, 0)).collect(),
-            ..Target::default()
-        };
-        target.derive_stack(&(1..).zip(ids.chars().map(String::from)).collect(), pushes);
-        target.stack.iter().map(|entry| entry.revision).collect()
-    }
-
-    #[test]
-    fn old_moves_become_a_stack() {
-        let push = |number, restores, outcome: &str| Push {
-            number,
-            tree: number,
-            restores,
-            outcome: outcome.to_string().into(),
-            ..Push::default()
-        };
-        assert_eq!(derived(&[1, 2, 3], "abc", &[]), [1, 2, 3]);
-        assert_eq!(derived(&[1, 2, 3, 2], "abc", &[]), [1, 2], "a stopped rollout");
-        let rollback = [push(2, 0, ""), push(4, 2, "")];
-        assert_eq!(derived(&[1, 2, 3, 4], "abcd", &rollback), [1, 4]);
-        let amended = [push(3, 0, "csync_wizard: settings changed")];
-        assert_eq!(derived(&[1, 2, 3], "abc", &amended), [1, 3]);
-    }
 
     #[test]
     fn expired_trial_is_withdrawn() {

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use super::stack::{Entry, Target};
 use super::{StagingError, mark};
 use crate::Master;
-use crate::history::{Outcome, Push};
 use crate::records::TARGETS;
 use crate::registry::{Handover, Registry};
 use crate::shared::Shared;
@@ -191,7 +190,7 @@ impl Targets {
             number: target.revision,
             id: self.ids.get(&target.revision).cloned().unwrap_or_default(),
             confirm_timeout: target.trial.map(Duration::from_secs),
-            generation: target.stack.last().map_or(0, |top| top.generation),
+            generation: target.stack.last().map_or(target.revision, |top| top.generation),
             withdrawn: target.withdrawn.clone(),
         }
     }
@@ -215,28 +214,6 @@ impl Targets {
         let stopped = self.stopped.iter().flat_map(|stopped| [stopped.revision, stopped.base]);
 
         previous.chain(stacked).chain(stopped).chain(self.current()).collect()
-    }
-
-    /// Completes targets that version 0.3 has written.
-    pub(super) fn derive_stacks(&mut self, pushes: &[Push]) {
-        for target in self.hosts.values_mut().chain([&mut self.default]) {
-            target.derive_stack(&self.ids, pushes);
-        }
-        if let Some(last) = pushes.last().filter(|last| last.stopped) {
-            let state = if last.outcome == Outcome::Unfinished {
-                RolloutState::Interrupted
-            } else {
-                RolloutState::Stopped
-            };
-            self.rollout = Some(UnfinishedRollout {
-                revision: last.tree,
-                state,
-                is_untouched: false,
-            });
-            if state == RolloutState::Stopped {
-                self.mark_stopped(last.tree, [], StopCause::Failure, BTreeSet::new());
-            }
-        }
     }
 
     /// The most recently pushed entry that a listed host has on top.

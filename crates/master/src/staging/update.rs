@@ -50,14 +50,14 @@ impl Drop for Staging<'_> {
 impl<'a> Staging<'a> {
     /// `None` without staging. Trials that an interrupted rollout has left are ended.
     pub fn open(master: &'a Master, lock: &'a PushLock) -> Result<Option<Self>, StagingError> {
-        let Some(targets) = Targets::read_stored(master)? else {
+        let Some(mut targets) = Targets::read_stored(master)? else {
             return Ok(None);
         };
-        let mut staging = Staging::with(master, lock, targets);
-        // Only targets that version 0.3 has written have no stacks.
-        if staging.targets.default.stack.is_empty() {
-            staging.targets.derive_stacks(&master.push_log()?.pushes()?);
+        // This is not left to the migration, because a backup that is unpacked over migrated records leaves their mark in place.
+        if targets.lack_stacks() {
+            targets.derive_stacks(&master.push_log()?.pushes()?);
         }
+        let mut staging = Staging::with(master, lock, targets);
         staging.targets.mark_interrupted();
         Ok(Some(staging))
     }

@@ -1,7 +1,7 @@
 //! What a master knows about a built release besides its members; see share/doc/protocol.md, "Labels".
 //!
 //! A client asks for the manifest of the top of a download with a selection that has no other use. The label is then the link target of
-//! that entry. An older master sends none.
+//! that entry.
 
 use bstr::{BStr, BString, ByteSlice};
 use serde::{Deserialize, Serialize};

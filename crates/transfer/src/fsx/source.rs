@@ -175,7 +175,7 @@ pub struct Revision {
     pub id: String,
     /// The revision is on trial: unless the master confirms it within this time after a run, the host undoes the run.
     pub confirm_timeout: Option<std::time::Duration>,
-    /// Identifies the push that gave this revision to the host; 0 if the master does not say.
+    /// Identifies the push that gave this revision to the host.
     pub generation: u64,
     /// The generations that the master has withdrawn from the host, the latest last.
     pub withdrawn: Vec<u64>,
@@ -188,7 +188,7 @@ impl Revision {
 
     /// Whether this revision was pushed before the one of that generation. False if that is not known.
     pub fn precedes(&self, generation: u64) -> bool {
-        if !Self::ORDERED.contains(&generation) || self.generation == 0 {
+        if !Self::ORDERED.contains(&generation) {
             return false;
         }
         // A generation above the range is from version 0.4, and so precedes all ordered ones.

@@ -1,7 +1,7 @@
 //! Keys that identify a host at any address: `ppkeys/host-key@NAME.pub`.
 //!
 //! The first line lists the addresses under which the same key is stored as `root-ADDRESS.pub`. The key is valid only while all of
-//! those files hold it, so removing or replacing one revokes it, also where an earlier version of dsau does that.
+//! those files hold it, so removing or replacing one revokes it.
 
 use std::fs;
 use std::net::IpAddr;

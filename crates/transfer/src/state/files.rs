@@ -65,8 +65,6 @@ state_files! {
     LAST_GOOD_MAIN: "", "last_good.main", Synced, SetAside, "there is no fallback until the policy has been valid again";
     LAST_GOOD_SERVER: "", "last_good.server", Synced, SetAside, "cfservd has no fallback until cfservd.conf has been valid again";
     CURRENT_POLICY: "", "generation", Synced, SetAside, "the version of the policy is unknown until the next run";
-    OLD_APPLIED: "", "revision", Synced, Kept, "the revision that version 0.3 has applied is unknown";
-    _: "confirm", "state", Synced, Kept, "the trial that version 0.3 has begun is not reverted";
 
     // What copies have installed
     LEDGER: "classdirs", "ledger", Synced, SetAside, "files that were copied earlier are not removed when they no longer apply";

@@ -6,6 +6,7 @@
 //! | `store` | [`Store`]: reads, updates and locks state files |
 //! | `files` | the table of all state files, and the damage that was found in them |
 //! | `durability` | how they survive a power cut: [`Durability`] |
+//! | `release` | which release has migrated a store |
 //! | `cache` | cache files |
 //! | `records` | what is in them: [`Promises`], [`Digests`], [`Classes`], [`Runs`], [`CurrentPolicy`] |
 //! | `history` | statistics of past runs: [`History`] |
@@ -25,6 +26,7 @@ mod history;
 mod hosts;
 mod pause;
 mod records;
+mod release;
 mod running_average;
 mod store;
 mod transcript;
@@ -37,6 +39,7 @@ pub use history::{ClassSeen, History, Timing};
 pub use hosts::{Contact, Direction, Hosts, Sighting};
 pub use pause::Pause;
 pub use records::{Classes, CurrentPolicy, Digests, Promises, RunSummary, Runs, key_of};
+pub use release::{is_migrated, mark_migrated};
 pub use running_average::RunningAverage;
 pub use store::{Store, Version};
 pub use transcript::Transcript;

@@ -1,7 +1,6 @@
 //! The pauses of a host: while one lasts, runs change nothing. Their record stays until the first whole run after the last pause.
 //!
-//! There is one pause for each label or person. The record is the pause that lasts longest, with the others nested in it, so that version 0.5.0,
-//! which knows only one pause, sees the host paused for the right time.
+//! There is one pause for each label or person. The record is the pause that lasts longest, with the others nested in it.
 
 use std::fmt;
 use std::io;

@@ -5,17 +5,19 @@ use std::net::IpAddr;
 
 use dsau_base::sys::Paths;
 use dsau_logs::setup::Visit;
+use dsau_master::Master;
 use dsau_setup::dialog::ReplayDialog;
 use dsau_setup::remote::ScriptRunner;
 use dsau_transfer::keys::KeyStore;
 
+use super::open_gate;
 use crate::clients::logs;
 use crate::cluster::{membership, shared_files};
 use crate::error::{ClientError, WizardError};
 use crate::names::{self, NameService, ResolvedHost};
 use crate::remote::client::{self, ClientStep};
 use crate::remote::logins;
-use crate::site::{clog, files, local, policy, staging, strict};
+use crate::site::{clog, files, local, policy, staging};
 
 /// Why a member is not, or not wholly, configured.
 #[derive(Debug, thiserror::Error)]
@@ -77,13 +79,6 @@ impl Members<'_> {
         };
         let member = self.resolve(host)?;
         client::probe(host).run(self.remote).map_err(at_host)?;
-        if staging::staged_master(self.paths).is_some() {
-            // A member that cannot serve revisions gets no package files, so that it cannot become the master.
-            client::supports_staging(host).run(self.remote).map_err(at_host)?;
-        }
-        if strict::is_enabled(self.paths) {
-            client::supports_strict(host).run(self.remote).map_err(at_host)?;
-        }
 
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
@@ -157,6 +152,10 @@ impl Members<'_> {
     /// Ends the trust in a member that was deleted, on all members. `nodes` has the remaining members, each with its addresses from the
     /// cluster file.
     pub fn delete(&self, host: &str, nodes: &[(&str, Vec<IpAddr>)]) -> Vec<MemberError> {
+        // The removed member may have been the last one of another release. If not, the step that needs the records says so.
+        if let Ok(master) = Master::find(self.paths) {
+            let _ = open_gate(&master);
+        }
         let store = KeyStore::at(self.paths.ppkeys());
         let member = match self.former_addresses(host, &store, nodes) {
             Ok(addresses) if addresses.is_empty() => return vec![MemberError::NoAddress(host.to_string())],

@@ -6,6 +6,7 @@
 mod collector;
 mod completion;
 pub mod equipment;
+mod gate;
 mod liveness;
 mod locations;
 mod members;
@@ -14,6 +15,7 @@ mod service;
 mod trusted_keys;
 
 pub use collector::with_collector;
+pub use gate::{GateError, open_gate};
 pub use liveness::is_server_stopped;
 pub use members::{MemberError, Members};
 pub use service::{MasterService, ServiceError};

@@ -23,7 +23,7 @@ use nix::unistd::Pid;
 
 use super::liveness::{Liveness, Patience, Probe};
 use super::trusted_keys::TrustedKeys;
-use super::{completion, locations};
+use super::{GateError, completion, locations, open_gate};
 use crate::error::WizardError;
 use crate::site::files;
 use crate::site::local::{self, USER};
@@ -34,6 +34,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// How often new trusted keys are copied to the package's file system in each [`INTERVAL`]. It is frequent because, if this node fails,
 /// the next master lacks the keys that were added after the last copy.
 const KEY_CHECKS: u32 = 10;
+/// Time between two checks of whether the records can be migrated.
+const GATE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long cfservd may take to listen after a start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a cfservd that may be overloaded has for an answer. A restart would only add the retries of all clients to its load.
@@ -138,6 +140,10 @@ impl<'a> MasterService<'a> {
         local::trust(&store, &[self.address], &key)?;
         if let Err(error) = locations::take_over(self.paths, &self.mount) {
             ::log::warn!("cannot import the addresses of clients: {error}");
+        }
+
+        if let Err(error) = Master::on_package(self.paths, &self.mount).create_records() {
+            ::log::warn!("cannot create the master's records: {error}");
         }
 
         // The access rules must be in place before the link, through which cfservd serves the master's files.
@@ -251,13 +257,9 @@ impl<'a> MasterService<'a> {
     fn watch(&mut self, stop: &Receiver<()>) -> Result<(), ServiceError> {
         completion::start(self.paths.clone());
         let master = Master::on_package(self.paths, &self.mount);
-        let importer = master.clone();
-        // The history is imported in a thread, because that may wait for a push, or copy the whole tree.
-        thread::spawn(move || {
-            if let Err(error) = importer.take_over() {
-                ::log::warn!("cannot import this node's history: {error}");
-            }
-        });
+        let migrating = master.clone();
+        // A migration may wait for a push, or copy the whole tree.
+        thread::spawn(move || migrate(&migrating));
 
         'watching: loop {
             self.publish_reports(&master);
@@ -284,6 +286,9 @@ impl<'a> MasterService<'a> {
 
     /// Copies the reports and addresses of clients to the package's file system, to which cfservd itself cannot write.
     fn publish_reports(&self, master: &Master) {
+        if master.is_gated().unwrap_or(true) {
+            return;
+        }
         let own = kernel_host_name();
         let node = HostName::new(&own).short();
         if let Err(error) = Archive::below(&self.paths.state()).publish(master.records(), node) {
@@ -320,6 +325,21 @@ impl<'a> MasterService<'a> {
             Liveness::Cancelled => Ok(ControlFlow::Break(())),
             Liveness::Dead(why) => Err(ServiceError::NoAnswer { address, why }),
         }
+    }
+}
+
+/// Migrates the records as soon as all nodes allow it. Each new reason for the wait is logged.
+fn migrate(master: &Master) {
+    let mut logged = String::new();
+    while let Err(error) = open_gate(master).and_then(|()| master.migrate().map_err(GateError::from)) {
+        if logged != error.to_string() {
+            logged = error.to_string();
+            ::log::warn!("{logged}");
+        }
+        thread::sleep(GATE_INTERVAL);
+    }
+    if !logged.is_empty() {
+        ::log::info!("the master's records are migrated");
     }
 }
 

@@ -177,7 +177,7 @@ fn keep_if(
     check: impl FnOnce(&Record) -> Result<(), ConfirmError>,
 ) -> Result<(), ConfirmError> {
     let generations = Generations::of(&paths.state());
-    let mut stack = generations.open()?;
+    let mut stack = generations.lock()?;
     check(&record_of(&generations, &stack, wanted)?)?;
     if let Some(top) = stack.generations.last_mut().filter(|top| top.state.is_on_trial()) {
         top.state = top.state.after(Event::Confirmed);
@@ -197,12 +197,14 @@ pub fn verify(paths: &Paths, wanted: u64) -> Result<(), ConfirmError> {
 /// The watchdog. Returns when the revision is confirmed or reverted. `fetch` serves a proof that a shutdown has postponed.
 pub fn await_confirmation(paths: &Paths, fetch: &mut dyn FnMut() -> Fetch) -> Result<Option<Withdrawal>, ConfirmError> {
     let state = paths.state();
+    // An agent of the earlier release, whose run has upgraded dsau, may have started this watchdog.
+    super::import::import(&state)?;
     let mut next_proof = Instant::now();
     // The deadline, and when this process first saw it. The timeout is also measured from then, in case the system clock is set back.
     let mut seen: Option<(i64, Instant)> = None;
     loop {
         let generations = Generations::of(&state);
-        let mut stack = match generations.open() {
+        let mut stack = match generations.lock() {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
             other => other?,
         };

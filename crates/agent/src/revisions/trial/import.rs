@@ -1,20 +1,23 @@
-//! Converts the state that version 0.3 kept, the revision of the last run and the journal of a trial, into *generations*. A generation is
-//! one revision as one push gave it to this host; see `stack`.
+//! A step of the migration: converts what release 0.3 kept, the revision of the last run and the journal of a trial, into generations.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use serde::Deserialize;
 
 use super::record::Record;
-use super::stack::{Generation, Generations, OLD_APPLIED, OLD_PENDING, Stack};
+use super::stack::{Generation, Generations, Stack};
 use super::state::State;
 use crate::changes::undo::{Journal, Scope};
 use crate::going_back::{SavedCommand, Service, SideEffects};
 use crate::services::Spec;
 use dsau_transfer::fsx::Dir;
 use dsau_transfer::state::Store;
+
+const OLD_APPLIED: &str = "revision";
+const OLD_PENDING: &str = "confirm/state";
 
 /// The old record of the revision that the last run applied.
 #[derive(Deserialize)]
@@ -36,23 +39,25 @@ struct Pending {
     commands: Vec<SavedCommand>,
 }
 
-impl Generations {
-    /// Whether version 0.3 has left state that is not imported yet. If so, the existing generations are discarded: that version has
-    /// changed files without recording them in their journals.
-    pub fn has_old_state(&self) -> bool {
-        [OLD_APPLIED, OLD_PENDING]
-            .iter()
-            .any(|name| self.state.join(name).exists())
+/// Replaces the generations by the old state, if there is any. An interrupted import is repeated.
+pub(crate) fn import(state: &Path) -> io::Result<()> {
+    let has_old_state = || state.join(OLD_APPLIED).exists() || state.join(OLD_PENDING).exists();
+    if !has_old_state() {
+        return Ok(());
     }
+    let generations = Generations::of(state);
+    let stack = generations.lock()?;
+    // Another process may have imported it while this one waited for the lock.
+    if has_old_state() {
+        generations.import(stack)
+    } else {
+        Ok(())
+    }
+}
 
-    /// Locks and reads the stack as [`Generations::lock`] does, and imports any old state into it. An interrupted import is repeated.
-    pub fn open(&self) -> io::Result<Stack> {
-        let mut stack = self.lock()?;
-        if !self.has_old_state() {
-            return Ok(stack);
-        }
-
-        // The watchdog of that version may still run. It ends when it finds no state under this lock.
+impl Generations {
+    fn import(&self, mut stack: Stack) -> io::Result<()> {
+        // The watchdog of that release may still run. It ends when it finds no state under this lock.
         let old = Journal::new(self.state.join("confirm"), Scope::Everything);
         old.lock()?;
         let pending: Option<Pending> = Store::load(&self.state.join(OLD_PENDING));
@@ -83,8 +88,7 @@ impl Generations {
 
         let state = Store::open(&self.state)?;
         state.remove(OLD_APPLIED)?;
-        state.remove(OLD_PENDING)?;
-        Ok(stack)
+        state.remove(OLD_PENDING)
     }
 
     fn import_trial(

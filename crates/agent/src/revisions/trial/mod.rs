@@ -13,7 +13,7 @@
 //! | `state` | the life of a generation, as a pure state machine |
 //! | `record` | what the runs of a generation have done and shown |
 //! | `stack` | the generations on the disk, their lock and their limits |
-//! | `import` | the trial of version 0.3 |
+//! | `import` | the trial of release 0.3, for the migration |
 //! | `session` | what a run records in its generation: [`Trial`] |
 //! | `open`, `promises` | how a run opens and closes its generation; what each promise adds to the record |
 //! | `revert` | leaving withdrawn generations by reverting them: [`withdraw()`] |
@@ -39,6 +39,7 @@ mod state;
 
 pub use confirm::{ConfirmError, Fetch, await_confirmation, confirm, verify};
 
+pub(crate) use import::import;
 pub use marked::Withdrawal;
 pub(crate) use open::resume;
 pub use own::{choose, present_revision, settle};

@@ -12,7 +12,7 @@ use bstr::BString;
 
 use super::marked::save_ledgers;
 use super::record::{Objection, Record};
-use super::stack::{FollowUp, Generation, Generations, Stack, generation_of, has_trial, is_pending};
+use super::stack::{FollowUp, Generation, Generations, Stack, has_trial, is_pending};
 use super::state::{Event, State};
 use crate::changes::undo::Journal;
 use crate::going_back::Service;
@@ -89,15 +89,15 @@ impl Open {
         let generations = Generations::of(state);
         let mut stack = generations.peek();
         let is_current = |top: &Generation| {
-            (top.name, top.number, top.state) == (generation_of(revision), revision.number, State::Kept)
+            (top.name, top.number, top.state) == (revision.generation, revision.number, State::Kept)
                 && top.id == revision.id
         };
         // A run that finds its generation kept, and has no revert to follow up, leaves the stack as it is and needs no lock.
         let is_followed_up = stack.follow_up.is_none() && stack.withdrawn_secrets.is_empty();
         let is_settled = stack.generations.last().is_some_and(is_current) && is_followed_up;
-        let is_locked = !is_settled || generations.has_old_state();
+        let is_locked = !is_settled;
         if is_locked {
-            stack = generations.open()?;
+            stack = generations.lock()?;
         }
         // `mark` counts the generations that must be reverted before this revision is applied.
         if stack.clone().mark(&[], Some(revision)) > 0 {
@@ -109,7 +109,7 @@ impl Open {
         let generation = match stack.generations.last_mut().filter(|top| top.is(revision)) {
             Some(top) => {
                 is_amended = top.id != revision.id;
-                top.name = generation_of(revision);
+                top.name = revision.generation;
                 top.number = revision.number;
                 top.id = revision.id.clone();
                 top.state = top.state.after(Event::Served {
@@ -158,7 +158,7 @@ impl Open {
         revision: &Revision,
         options: &RunOptions,
     ) -> io::Result<Generation> {
-        let name = generation_of(revision);
+        let name = revision.generation;
         let has_expired = stack.leftovers.last().is_some_and(|last| last.generation == name);
         if has_expired && revision.confirm_timeout.is_some() && !options.pushed {
             return Err(io::Error::other("it was not confirmed in time and has been reverted"));

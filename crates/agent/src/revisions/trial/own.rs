@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::confirm::{self, ConfirmError, Fetch, SHUTDOWN_FILE};
-use super::stack::{Generations, generation_of};
+use super::stack::Generations;
 use super::state::State;
 use crate::sources::servers::Choice;
 use dsau_base::sys::{Paths, clock};
@@ -31,7 +31,7 @@ pub fn choose(state: &Path, offered: &Revision, is_pushed: bool) -> Choice {
     let was_reverted = stack
         .leftovers
         .last()
-        .is_some_and(|last| last.generation == generation_of(offered));
+        .is_some_and(|last| last.generation == offered.generation);
     match stack.generations.last() {
         Some(top) if was_reverted && !is_pushed => Choice::Present(top.revision()),
         _ => Choice::OnTrial(Revision {
@@ -69,7 +69,7 @@ pub fn settle(paths: &Paths, revision: u64, fetch: &mut dyn FnMut() -> Fetch) ->
         return Err(ConfirmError::ShuttingDown);
     }
     if confirmed.is_err() {
-        let mut stack = generations.open()?;
+        let mut stack = generations.lock()?;
         if let Some(top) = stack.generations.last_mut().filter(|top| top.number == revision)
             && let State::Waiting { deadline, .. } = &mut top.state
         {
@@ -86,7 +86,7 @@ fn postpone_in_shutdown(paths: &Paths, revision: u64) -> Result<bool, ConfirmErr
         return Ok(false);
     }
     let generations = Generations::of(&paths.state());
-    let mut stack = generations.open()?;
+    let mut stack = generations.lock()?;
     if let Some(top) = stack.generations.last_mut().filter(|top| top.number == revision) {
         top.is_postponed = true;
         generations.save(&stack)?;
@@ -125,7 +125,7 @@ mod tests {
             ..Generation::default()
         };
         let generations = Generations::of(&paths.state());
-        let mut stack: Stack = generations.open().unwrap();
+        let mut stack: Stack = generations.lock().unwrap();
         generations.push(&mut stack, generation).unwrap();
         generations.save(&stack).unwrap();
         paths

@@ -17,8 +17,7 @@ use dsau_transfer::fsx::Revision;
 
 /// Whether there is something to revert.
 pub fn is_due(state: &Path, withdrawn: &[u64]) -> bool {
-    let generations = Generations::of(state);
-    generations.peek().mark(withdrawn, None) > 0 || (!withdrawn.is_empty() && generations.has_old_state())
+    Generations::of(state).peek().mark(withdrawn, None) > 0
 }
 
 /// Whether the master has withdrawn the present generation, if it offers this revision.
@@ -43,7 +42,7 @@ pub fn withdrawn_trials(state: &Path, withdrawn: &[u64]) -> Vec<u64> {
 /// Reverts the generations that are `withdrawn`, or that `served` replaces. After an error the next run continues.
 pub fn withdraw(paths: &Paths, undo: &Undo, withdrawn: &[u64], served: Option<&Revision>) -> io::Result<Withdrawal> {
     let generations = Generations::of(&paths.state());
-    let mut stack = generations.open()?;
+    let mut stack = generations.lock()?;
     stack.mark(withdrawn, served);
     Ok(revert_marked(paths, undo, &generations, stack))
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::marked::{Marked, Withdrawal};
 use super::record::{Objection, Record};
-use super::stack::{Generation, Generations, generation_of};
+use super::stack::{Generation, Generations};
 use super::state::State;
 use crate::changes::planned::{Node, Planned};
 use crate::changes::undo::{NetChange, ObjectState, Undo};
@@ -251,7 +251,7 @@ impl Shortcut {
     /// Takes the shortcut. After an error or a crash the next run begins again, because the generations stay withdrawn until the end.
     pub fn take(&self, paths: &Paths, undo: &Undo, withdrawn: &[u64]) -> io::Result<Withdrawal> {
         let generations = Generations::of(&paths.state());
-        let mut stack = generations.open()?;
+        let mut stack = generations.lock()?;
         stack.mark(withdrawn, Some(&self.revision));
         let mut marked = Marked::of(&generations, stack);
         let (Some((top, _)), Some((first, _))) = (marked.generations.first(), marked.generations.last()) else {
@@ -360,7 +360,7 @@ impl Shortcut {
             .rev()
             .filter(|generation| generation.is_reverting())
         {
-            generation.name = generation_of(&self.revision);
+            generation.name = self.revision.generation;
             generation.number = self.revision.number;
             generation.id.clone_from(&self.revision.id);
             generation.state = std::mem::take(&mut state);

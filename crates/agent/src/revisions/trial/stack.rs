@@ -16,7 +16,7 @@ use crate::changes::undo::{Journal, Scope, secrets};
 use crate::services::ConfigChange;
 use dsau_transfer::fsx::{Dir, Place, Revision, remove_tree};
 use dsau_transfer::state::files::{GENERATION, STACK};
-use dsau_transfer::state::{Durability, Store, files};
+use dsau_transfer::state::{Durability, Store};
 
 const DIR: &str = "revisions";
 /// The name of a marker file. It is empty, so that it can be created even on a full disk. In the directory of a generation it means that
@@ -27,10 +27,6 @@ const INCOMPLETE: &str = "incomplete";
 const RESTORED: &str = "restored";
 /// An empty file in the directory of a generation: the run that its record shows as interrupted has ended.
 const ENDED: &str = "ended";
-/// The file in which version 0.3 kept the revision of the last run.
-pub(super) const OLD_APPLIED: &str = files::OLD_APPLIED;
-/// The file that version 0.3 had while a confirmation was pending.
-pub(super) const OLD_PENDING: &str = "confirm/state";
 
 /// Three rollbacks must be possible after a rollout was stopped. One more generation is kept without its journal, for its rules.
 const MAX_JOURNALS: usize = 4;
@@ -41,7 +37,7 @@ const MAX_BYTES: u64 = 1 << 30;
 pub(super) struct Generation {
     /// The name of its directory.
     pub slot: u64,
-    /// The number by which the master knows this generation, which may differ from that of its revision; see [`generation_of`].
+    /// The number by which the master knows this generation, which may differ from that of its revision.
     pub name: u64,
     /// The number and the ID of its revision.
     pub number: u64,
@@ -98,15 +94,6 @@ pub(super) struct FollowUp {
     pub secrets: BTreeSet<String>,
 }
 
-/// The name of the generation in which a revision is served. A master of version 0.3 names no generations and sends 0; the number of the
-/// revision then serves as the name. A master that was upgraded from 0.3 gives the same names to its existing generations.
-pub(super) fn generation_of(revision: &Revision) -> u64 {
-    match revision.generation {
-        0 => revision.number,
-        generation => generation,
-    }
-}
-
 impl Generation {
     /// Its revision, as the master has served it.
     pub fn revision(&self) -> Revision {
@@ -121,10 +108,7 @@ impl Generation {
 
     /// Whether this is the generation of a served revision: by its name, or by the number and ID of the revision.
     pub fn is(&self, revision: &Revision) -> bool {
-        let has_same_id = self.id == revision.id;
-        // Generation 0 means that the master names none. The name is then only the number of the revision, so the ID must agree too.
-        let has_same_name = self.name == generation_of(revision) && (revision.generation != 0 || has_same_id);
-        has_same_name || (self.number == revision.number && has_same_id)
+        self.name == revision.generation || (self.number == revision.number && self.id == revision.id)
     }
 
     pub fn is_reverting(&self) -> bool {
@@ -378,7 +362,7 @@ pub fn reachable(state: &Path) -> Vec<u64> {
 
 /// Whether this host has been served a revision.
 pub fn has_revision(state: &Path) -> bool {
-    state.join(DIR).join(STACK).exists() || state.join(OLD_APPLIED).exists()
+    state.join(DIR).join(STACK).exists()
 }
 
 /// Whether a revision is on trial or being reverted, so that a watchdog must run.
@@ -392,7 +376,7 @@ pub(super) fn has_trial(state: &Path) -> bool {
 
 fn has_pending(state: &Path, is_pending: impl Fn(State) -> bool) -> bool {
     let stack = Generations::of(state).peek();
-    stack.generations.iter().any(|generation| is_pending(generation.state)) || state.join(OLD_PENDING).exists()
+    stack.generations.iter().any(|generation| is_pending(generation.state))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use super::{Changed, Entry, Scan};
 use crate::tail::content::{Content, HEAD, Mark, packer};
-use crate::tail::file::{Followed, identity, parent_identity, stamp};
+use crate::tail::file::{Followed, Unread, identity, parent_identity, stamp};
 use crate::tail::logs::{Numbering, TextLog, former_names};
 
 /// How long after its copy a log may be truncated.
@@ -49,12 +49,12 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Starts to follow a file, takes it as read, or leaves it for a later scan. For `since`, see [`crate::tail::file::Progress::since`].
+    /// Starts to follow a file, takes it as read, or leaves it for a later scan.
     pub(super) fn adopt(
         &mut self,
         entry: &Entry,
         log: &TextLog,
-        since: Option<SystemTime>,
+        since: Option<Unread>,
         entries: &[Entry],
     ) -> Result<(), Changed> {
         // The setting that names the log, and when an earlier scan first saw that setting. `began` is `None` for a new setting.
@@ -98,12 +98,8 @@ impl Scan<'_> {
             // If this scan has lost an unread file of the log, even an older file may hold its lines.
             Some(began) => modified < Some(*began) && !self.unread.contains(&log.path),
             None => {
-                // Under `new_setting` every file is old, except those that version 0.3.0 has left unread: the ones written after `since`.
-                // That version read rotations before their compression, so a compressed one must also be newer than the upgrade.
-                let since = match (since, self.upgraded) {
-                    (Some(since), Some(upgraded)) if is_packed => Some(since.max(upgraded)),
-                    _ => since,
-                };
+                // Under `new_setting` every file is old, except those that are known to be unread.
+                let since = since.map(|since| if is_packed { since.packed } else { since.plain });
                 new_setting.is_some() && since.is_none_or(|since| modified < Some(since))
             }
         };

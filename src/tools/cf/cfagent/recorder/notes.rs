@@ -8,7 +8,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use super::results::{LOCK_MARK, Results};
+use super::results::Results;
 use dsau_agent::PromiseOutcome;
 use dsau_agent::event::{ActionFinding, PolicyFault, PromiseEvent, What, program_of};
 use dsau_agent::report::Listing;
@@ -53,7 +53,7 @@ fn object_of(promise: &PromiseEvent) -> &str {
     }
 }
 
-/// The name under which version 0.3 stored a result. Rules that differed only in their attributes had the same name.
+/// The name of a promise without its lock. Releases up to 0.3 stored results under it, and only the rule can complete it.
 fn former_name(promise: &PromiseEvent) -> String {
     let promiser = promise.promiser.promiser.as_deref().unwrap_or_default();
     let other = promise.other.other.as_deref().unwrap_or_default();
@@ -62,11 +62,7 @@ fn former_name(promise: &PromiseEvent) -> String {
 
 /// The name under which a result is stored. Two promises have the same name if they have the same lock.
 fn promise_name(promise: &PromiseEvent) -> String {
-    format!(
-        "{}{LOCK_MARK}{}",
-        former_name(promise),
-        file_digest(promise.key.as_bytes())
-    )
+    format!("{} lock={}", former_name(promise), file_digest(promise.key.as_bytes()))
 }
 
 /// A name that is the same for all promises of a rule, whatever its place and the values of its variables.
@@ -266,7 +262,7 @@ impl Notes {
         self.report.add_failure(note);
     }
 
-    /// Repeats the stored results of a promise that was not checked. `former` is its name in version 0.3.
+    /// Repeats the stored results of a promise that was not checked. `former` is its [`former_name`].
     fn keep_earlier(&mut self, name: &str, former: &str) {
         let stored_name = if self.earlier.has(name) { name } else { former };
         if let Some(note) = self.earlier.failures.get(stored_name) {

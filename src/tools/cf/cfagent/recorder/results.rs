@@ -14,9 +14,6 @@ use dsau_transfer::state::Durability;
 /// At most this many promises keep their results while no run meets them. Most such promises have been removed from the policy.
 const MAX_UNMET: usize = 500;
 
-/// In the name of a promise, what precedes the digest of its lock.
-pub(super) const LOCK_MARK: &str = " lock=";
-
 /// The keys of all maps are the names of promises.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -36,46 +33,22 @@ pub(super) struct Results {
     pub unneeded: BTreeSet<String>,
 }
 
-/// The stored form, which has the results twice. Version 0.3 reads and writes only `former`, in which the name of a promise lacks the
-/// [`LOCK_MARK`] and what follows it. `by_lock` has the full names, and is missing if version 0.3 has written the file.
-#[derive(Serialize, Deserialize)]
+/// The stored form. Releases 0.4 to 0.8 have stored the results in `by_lock`.
+#[derive(Deserialize)]
 struct Stored {
     #[serde(flatten)]
-    former: Results,
+    results: Results,
     by_lock: Option<Results>,
 }
 
 impl Results {
-    /// The results under the names of version 0.3. Those of unmet promises are left out: under the shorter name they would be taken for
-    /// the results of the rules that have replaced them.
-    fn without_locks<T: Clone>(&self, results: &BTreeMap<String, T>) -> BTreeMap<String, T> {
-        let former = |name: &str| {
-            name.rsplit_once(LOCK_MARK)
-                .map_or(name, |(former, _)| former)
-                .to_string()
-        };
-        results
-            .iter()
-            .filter(|(name, _)| !self.unmet.contains(name))
-            .map(|(name, result)| (former(name), result.clone()))
-            .collect()
-    }
-
     pub fn decode(json: &[u8]) -> Option<Results> {
         let stored: Stored = serde_json::from_slice(json).ok()?;
-        Some(stored.by_lock.unwrap_or(stored.former))
+        Some(stored.by_lock.unwrap_or(stored.results))
     }
 
     pub fn encode(&self) -> serde_json::Result<Vec<u8>> {
-        let former = Results {
-            failures: self.without_locks(&self.failures),
-            sources: self.without_locks(&self.sources),
-            revisions: self.without_locks(&self.revisions),
-            classes: self.classes.clone(),
-            ..Results::default()
-        };
-        let by_lock = Some(self.clone());
-        serde_json::to_vec(&Stored { former, by_lock })
+        serde_json::to_vec(self)
     }
 
     /// Whether these results must be synced to disk when they replace `earlier`, so that a crash leaves no lock without its result. That
@@ -205,13 +178,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_survive_an_upgrade_and_a_downgrade() {
-        let old = Results::decode(br#"{"failures":{"main files /f ":{"text":"missing"}}}"#).unwrap();
-        let mut new = Results::default();
-        let name = format!("main files /f {LOCK_MARK}1");
-        new.failures.insert(name, old.failures["main files /f "].clone());
-        let json = new.encode().unwrap();
-        assert_eq!(Results::decode(&json), Some(new));
-        assert_eq!(serde_json::from_slice::<Results>(&json).unwrap(), old);
+    fn results_of_0_8_are_read_by_their_locks() {
+        let json = br#"{"failures":{"main files /f ":{}},"by_lock":{"failures":{"main files /f  lock=1":{}}}}"#;
+        let results = Results::decode(json).unwrap();
+        assert_eq!(Vec::from_iter(results.failures.keys()), ["main files /f  lock=1"]);
+        assert_eq!(Results::decode(&results.encode().unwrap()), Some(results));
     }
 }
