@@ -24,3 +24,4 @@ mod revisions;
 mod site_check;
 mod start_scripts;
 mod text_forms;
+mod stored;

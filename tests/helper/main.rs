@@ -15,6 +15,7 @@ fn main() {
     match Vec::from_iter(words.iter().map(String::as_str))[..] {
         ["agent", root, policy, port] => agent(root, policy, port.parse().unwrap()),
         ["guard-clock", offset] => clock::guard(offset.parse().unwrap()),
+        ["migrate", root] => migrate(&Paths::under(root)),
         ["sandbox", layers, dir, port] => sandbox::probe(layers, Path::new(dir), port.parse().unwrap()),
         ["wizard", top, event, input] => wizard(Path::new(top), event.parse().unwrap(), input),
         _ => panic!("invalid arguments: {words:?}"),
@@ -27,6 +28,14 @@ fn agent(root: &str, policy: &str, port: u16) {
         eprintln!("{line}");
     }
     std::process::exit(said.status.into());
+}
+
+/// Migrates the stores of a machine, and does nothing else.
+fn migrate(paths: &Paths) {
+    dsau::agent::migrate(&paths.state()).unwrap();
+    if let Ok(master) = dsau::master::Master::find(paths) {
+        master.migrate().unwrap();
+    }
 }
 
 /// Runs the wizard of the site in `top`, which kills this process at the event with that number.

@@ -29,6 +29,8 @@ pub enum Lasting {
     Once,
     /// All later calls of the kind fail too, as on a disk that stays full.
     Onwards,
+    /// The program is killed at the call.
+    Fatal,
 }
 
 pub struct Fault<'a> {
@@ -54,7 +56,9 @@ impl Fault<'_> {
     /// The first call that has failed, as strace prints it.
     fn hit(&self) -> Option<String> {
         let trace = fs::read_to_string(self.trace).ok()?;
-        trace.lines().find(|line| line.contains("(INJECTED)")).map(String::from)
+        let is_hit =
+            |line: &&str| line.contains("(INJECTED)") || (self.injection.contains("KILL") && line.ends_with("= ?"));
+        trace.lines().find(is_hit).map(String::from)
     }
 }
 
@@ -69,7 +73,11 @@ impl fmt::Display for Fault<'_> {
 pub fn sweep(lasting: Lasting, stride: u64, mut attempt: impl FnMut(&Fault<'_>)) {
     let dir = tempfile::tempdir().unwrap();
     let trace = dir.path().join("trace");
-    let suffix = if lasting == Lasting::Onwards { "+" } else { "" };
+    let suffix = match lasting {
+        Lasting::Once => "",
+        Lasting::Onwards => "+",
+        Lasting::Fatal => ":signal=KILL",
+    };
     let first = 1 + testkit::seed(0) % stride;
     let mut hits = 0;
     for (call, error) in CALLS {
