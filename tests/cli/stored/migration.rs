@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use predicates::str::contains;
@@ -12,14 +11,15 @@ use support::io_faults::{Lasting, sweep};
 use super::site::{CLIENT, MASTER, RECORDS, STATE, StoredSite, TREE};
 use super::{CONF, RUN};
 
-/// The files of a machine, without what differs between two migrations: times in nanoseconds, and the checksums over them.
-fn result(site: &StoredSite, host: &str) -> BTreeMap<PathBuf, String> {
-    let varying = Regex::new(r"\d{19}|^dsau-state 1 \w+").unwrap();
-    let mut files = site.files(host, "/var/opt/dsau");
-    for text in files.values_mut() {
-        *text = varying.replace_all(text, "").into();
-    }
-    files
+/// The files of a machine, without what differs between two migrations: times in nanoseconds, the slot of the only generation, and the
+/// checksums over them.
+fn result(site: &StoredSite, host: &str) -> BTreeMap<String, String> {
+    let varying = Regex::new(r#"\d{19}|slot":\d+|revisions/\d+|^dsau-state 1 \w+"#).unwrap();
+    let fixed = |text: &str| varying.replace_all(text, "").into_owned();
+    site.files(host, "/var/opt/dsau")
+        .iter()
+        .map(|(file, text)| (fixed(file.to_str().unwrap()), fixed(text)))
+        .collect()
 }
 
 /// After a fault at any point, the next migration gives the same files as one without a fault.
@@ -43,7 +43,7 @@ fn survives_faults(release: &'static str, host: &str) {
             let again = migrate(Command::new(support::HELPER), &site);
             assert!(again.status.success(), "{fault}: {again:?}");
             let found = result(&site, host);
-            let differs = |file: &&PathBuf| found.get(*file) != expected.get(*file);
+            let differs = |file: &&String| found.get(*file) != expected.get(*file);
             let wrong = Vec::from_iter(found.keys().chain(expected.keys()).filter(differs));
             assert!(wrong.is_empty(), "{fault}: {wrong:?}");
         });
