@@ -84,8 +84,9 @@ impl Master {
         self.import_own_history(lock)?;
         import_failures(&self.paths().state(), self.records())?;
 
-        // Damaged targets must not stop the migration, because their repair needs the lock.
-        if Targets::read_stored(self).is_ok_and(|targets| targets.is_some_and(|targets| targets.lack_stacks()))
+        // Opening the targets completes those of 0.3, and saving them sets the mark of staging, which 0.4 lacks. Damaged targets must not
+        // stop the migration, because their repair needs the lock.
+        if Targets::read_stored(self).is_ok()
             && let Some(mut staging) = Staging::open(self, lock).map_err(io::Error::other)?
         {
             staging.save().map_err(io::Error::other)?;

@@ -7,7 +7,7 @@ use super::targets::{RolloutState, StopCause, Targets, UnfinishedRollout};
 use crate::history::{Outcome, Push};
 
 impl Targets {
-    pub(crate) fn lack_stacks(&self) -> bool {
+    pub(super) fn lack_stacks(&self) -> bool {
         self.default.stack.is_empty()
     }
 
