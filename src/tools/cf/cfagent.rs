@@ -252,6 +252,8 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         return Err(fail.hint("add links=traverse to the rules that need it"));
     }
 
+    dsau_transfer::state::is_migrated(&Paths::from_env().state()).map_err(cannot_open_state)?;
+
     // Each `answer` returns `None` unless one of its options is given, which then takes the place of a run.
     if let Some(result) = super::undo_history::answer(&cli.past, cli.json, cli.dry_run) {
         return result;
@@ -272,6 +274,10 @@ fn execute(args: &[OsString]) -> Result<Exit, Fail> {
         return condition::activity(&Paths::from_env());
     }
     run_agent(&cli)
+}
+
+fn cannot_open_state(error: std::io::Error) -> Fail {
+    Fail::new(Exit::Failed, "cannot open the state of this host").because(error)
 }
 
 /// Runs the policy, or reads it to answer a question about it.
@@ -300,6 +306,9 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
     let paths = Paths::from_env();
     if !options.dry_run && !options.parse_only {
         transcript::begin(&paths);
+    }
+    if !options.dry_run && !options.looks_only() {
+        agent::migrate(&paths.state()).map_err(cannot_open_state)?;
     }
     if options.parse_only && options.file.is_none() {
         can_read_policy(&paths)?;
@@ -375,11 +384,12 @@ fn run_agent(cli: &Options) -> Result<Exit, Fail> {
 fn servers(paths: &Paths, host: &HostFacts, options: &RunOptions, candidate: Option<String>) -> Servers {
     let own_addresses = host.interfaces.iter().map(|interface| interface.address).collect();
     let master_paths = paths.clone();
+    let is_dry = options.dry_run || options.looks_only();
     Servers::new(paths, own_addresses, options.force_net_copy)
         .with_waiting(options.uses_locks())
         .with_candidate(candidate.clone())
         .with_own_revision(move || {
-            let revision = LocalRevision::open(&master_paths, candidate.as_deref(), Local::new(false))?;
+            let revision = LocalRevision::open(&master_paths, candidate.as_deref(), is_dry, Local::new(false))?;
             Ok(revision.map(|revision| Box::new(revision) as _))
         })
 }

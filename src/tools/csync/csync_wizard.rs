@@ -180,6 +180,9 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if !options.is_query() {
         audit::log_call(TOOL.name, args);
+        if let Ok(master) = dsau_master::Master::find(&paths) {
+            crate::tools::cf::role::open_gate(&master)?;
+        }
     }
 
     let remote = ssh_remote(&paths);

@@ -71,7 +71,8 @@ fn check_told_apart(kernel_name: &str, own_names: &str, name: &str) {
     };
     let site = site();
     let own = |path: &str| {
-        let revision = staging::LocalRevision::open(&site.server.host.paths(), None, dsau::fsx::Local::new(false));
+        let revision =
+            staging::LocalRevision::open(&site.server.host.paths(), None, false, dsau::fsx::Local::new(false));
         read(&mut revision.unwrap().unwrap(), &site.path(path))
     };
     assert!(matches!(

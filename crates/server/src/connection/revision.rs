@@ -51,7 +51,7 @@ impl Served {
 
 fn unavailable(error: &StagingError) -> RequestRefusal {
     let text = match error {
-        StagingError::Withdrawn => error.to_string(),
+        StagingError::Withdrawn | StagingError::Gated => error.to_string(),
         _ => "the revision for this host cannot be read on the server".to_string(),
     };
     RequestRefusal::request(Code::Failed, text, error.to_string())

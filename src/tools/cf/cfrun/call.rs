@@ -258,8 +258,8 @@ impl<'a> Call<'a> {
             &self.paths,
             inputs,
         )?;
-        if self.pace != Pace::Preview {
-            let _ = attempts::import(&self.paths.state(), &self.records);
+        if self.master.is_none() && self.pace != Pace::Preview {
+            let _ = dsau_master::import_failures(&self.paths.state(), &self.records);
         }
         if self.options.retry {
             let last = attempts::read(&self.records)

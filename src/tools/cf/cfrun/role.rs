@@ -13,10 +13,26 @@ use dsau_cluster::engine::running_on;
 use dsau_cluster::engine::{Engine, LocalRunner};
 use dsau_master::staging::{self, StagingError};
 use dsau_master::{Master, NotMaster, PushLock};
+use dsau_wizard::csync::{self, GateError};
 
-/// This machine as the master, or an error that says where to run the command.
+/// This machine as the master with migrated records, or an error that says where to run the command.
 pub fn master(paths: &Paths) -> Result<Master, Fail> {
-    Master::find(paths).map_err(|role| refusal(paths, role))
+    let master = Master::find(paths).map_err(|role| refusal(paths, role))?;
+    open_gate(&master)?;
+    master
+        .migrate()
+        .map_err(|error| Fail::new(Exit::Failed, GateError::from(error)))?;
+    Ok(master)
+}
+
+/// Fails if the records wait for other nodes to be upgraded, or are of a later release.
+pub fn open_gate(master: &Master) -> Result<(), Fail> {
+    csync::open_gate(master).map_err(|error| {
+        error
+            .hint()
+            .into_iter()
+            .fold(Fail::new(Exit::Failed, &error), Fail::hint)
+    })
 }
 
 /// The error for a command that needs the master, with a hint where or how to run it. `role` says why this is not the master.
@@ -51,7 +67,8 @@ pub fn find_master(paths: &Paths) -> Result<Option<Master>, Fail> {
     match Master::find(paths) {
         _ if has_own_policy => Ok(None),
         Err(NotMaster::Standby) => Err(refusal(paths, NotMaster::Standby)),
-        found => Ok(found.ok()),
+        Err(_) => Ok(None),
+        Ok(master) => open_gate(&master).map(|()| Some(master)),
     }
 }
 

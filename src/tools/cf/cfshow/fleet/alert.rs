@@ -75,6 +75,7 @@ fn send_fleet_alert(paths: &Paths, deliver: impl FnOnce(&Alert) -> Result<(), Fa
     let Ok(master) = Master::find(paths) else {
         return Ok(());
     };
+    role::open_gate(&master)?;
     let overview = site::overview(&master);
 
     // If the master is a package of a cluster and has moved meanwhile, the overview is incomplete, and the records are on another node.

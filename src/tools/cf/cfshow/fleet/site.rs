@@ -105,6 +105,11 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
             hosts.len()
         )],
     };
+    notes.extend(
+        dsau_wizard::csync::open_gate(master)
+            .err()
+            .map(|error| error.to_string()),
+    );
     notes.extend(copied_key_notes);
     notes.extend(master.misnamed_hosts(hosts.iter().map(|host| (&*host.name, &*host.own_name))));
     notes.extend(collector.iter().flat_map(Collector::notes));
