@@ -69,6 +69,12 @@ impl AgentRun<'_> {
             return Ok(Task::Nothing);
         }
         if options.parse_only {
+            if options.exit_status && !program.refusals.is_empty() {
+                for refusal in &program.refusals {
+                    report.error(refusal.message());
+                }
+                return Err(EarlyExit::FAILED);
+            }
             self.keep_program(program);
             return Ok(Task::Nothing);
         }

@@ -78,7 +78,7 @@ impl Members<'_> {
             source,
         };
         let member = self.resolve(host)?;
-        client::probe(host).run(self.remote).map_err(at_host)?;
+        client::probe_release(host).run(self.remote).map_err(at_host)?;
 
         let store = KeyStore::at(self.paths.ppkeys());
         let key = store.load_local().map_err(WizardError::from)?.public();
