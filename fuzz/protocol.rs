@@ -106,13 +106,20 @@ pub fn session(input: &[u8]) {
     }
     config.classes.insert("linux".into());
     let mut session = Session::default();
-    let (mut welcomed, mut chunks) = (false, false);
+    let mut welcomed = false;
+    let mut is_our_release = false;
     let mut fetch: Option<(u32, BString)> = None;
     while let Ok(Some((header, payload))) = wire::read_frame(&mut from, MAX_REQUEST) {
         // Both end the connection.
-        let Ok(request) = Request::decode(header, &payload) else {
+        let Ok(mut request) = Request::decode(header, &payload) else {
             break;
         };
+        // The corpus would otherwise get no further than the greeting after each release.
+        if let Request::Hello(hello) = &mut request
+            && !bit(3)
+        {
+            hello.program = wire::program("dsau");
+        }
         let asked = request.clone();
         let mut asked_who = 0;
         let action = session.handle(&config, NOW, header.id, request, &mut |user| {
@@ -124,6 +131,11 @@ pub fn session(input: &[u8]) {
             }
         });
         assert_eq!(asked_who, usize::from(!welcomed && matches!(asked, Request::Hello(_))));
+        let is_for_all = matches!(
+            action,
+            SessionAction::Welcome { .. } | SessionAction::Refuse(_) | SessionAction::Report(_)
+        );
+        assert!(is_for_all || is_our_release, "{asked:?} of another release was served");
         match action {
             SessionAction::Welcome { version, features } => {
                 let Request::Hello(hello) = &asked else {
@@ -133,8 +145,9 @@ pub fn session(input: &[u8]) {
                 assert!((wire::VERSIONS.0..=wire::VERSIONS.1).contains(&version));
                 assert!((hello.versions.0..=hello.versions.1).contains(&version));
                 assert!(!config.deny_bad_clocks || NOW.abs_diff(hello.time) <= 3600);
-                assert_eq!(features & !(hello.features & wire::FEATURES), 0);
-                (welcomed, chunks) = (true, features & wire::CHUNKS != 0);
+                assert_eq!(features & !(hello.features & wire::PACKED), wire::REPORTS);
+                welcomed = true;
+                is_our_release = dsau::version::Release::of(&wire::split_program(&hello.program).1).is_ours();
             }
             SessionAction::Owners { .. } => assert!(welcomed),
             SessionAction::Refuse(refusal) => {
@@ -164,9 +177,9 @@ pub fn session(input: &[u8]) {
                     fetch = None;
                 }
             }
-            SessionAction::Cut { root, .. } => assert!(chunks && fetch.is_none() && sound(root.as_bstr()), "{root}"),
+            SessionAction::Cut { root, .. } => assert!(fetch.is_none() && sound(root.as_bstr()), "{root}"),
             SessionAction::Ranges { root, file, ranges } => {
-                assert!(chunks && fetch.is_none() && sound(root.as_bstr()), "{root}");
+                assert!(fetch.is_none() && sound(root.as_bstr()), "{root}");
                 let mut done = 0;
                 for range in ranges {
                     assert!(range.len > 0 && range.at >= done);
@@ -180,7 +193,7 @@ pub fn session(input: &[u8]) {
                 assert_eq!(asked, Request::Report(report));
             }
             SessionAction::Policy(policy) => {
-                assert!(session.fleet() && policy.id.len() <= wire::MAX_NAME);
+                assert!(policy.id.len() <= wire::MAX_NAME);
             }
             SessionAction::Exec { argv, .. } => {
                 assert!(config.users.contains(&"root".to_string()) && argv.starts_with(&config.command));

@@ -9,7 +9,7 @@ pub(crate) mod sched;
 pub mod tools;
 
 pub use dsau_agent as agent;
-pub use dsau_base::{diag, diff, digest, hosts, sys, template, text};
+pub use dsau_base::{diag, diff, digest, hosts, sys, template, text, version};
 pub use dsau_cluster as cluster;
 pub use dsau_fanout::{fan, ssh};
 pub use dsau_logs as logs;

@@ -101,7 +101,7 @@ impl Hosts {
                         version: 1,
                         features: hello.features & !wire::PACKED,
                         time: hello.time,
-                        program: "simulated host".into(),
+                        program: wire::program("cfservd"),
                     };
                     vec![welcome, Reply::Revision(None)]
                 }

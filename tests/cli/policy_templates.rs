@@ -121,12 +121,7 @@ fn enable(dir: &Path, names: Option<&[&str]>) {
 fn every_example_of_the_main_policy_is_correct() {
     let dir = rendered();
     enable(dir.path(), None);
-    let program = read(
-        dir.path(),
-        "cfagent.conf",
-        Phase::Main,
-        &["linux", "node1", "dsau_services"],
-    );
+    let program = read(dir.path(), "cfagent.conf", Phase::Main, &["linux", "node1"]);
     for section in [
         Section::Copy,
         Section::EditFiles,
@@ -156,20 +151,6 @@ fn example_is_switched_on_by_its_name() {
     let program = read(dir.path(), "cfagent.conf", Phase::Main, &["linux"]);
     assert_eq!(program.rules.len(), 1);
     assert_eq!(program.rules[0].promiser, "$(master_files)/etc/motd");
-}
-
-#[test]
-fn new_syntax_is_hidden_from_older_agents() {
-    let dir = rendered();
-    enable(dir.path(), Some(&["sshd", "ntp", "reload", "user"]));
-    let files = |classes: &[&str]| read(dir.path(), "cfagent.conf", Phase::Main, classes).files.len();
-    assert_eq!((files(&["linux"]), files(&["linux", "dsau_services"])), (2, 6));
-    enable(dir.path(), None);
-    let main = fs::read_to_string(dir.path().join("cf.main")).unwrap();
-    for line in main.lines().filter(|line| !line.trim_start().starts_with('#')) {
-        let is_new = ["services:", "users:"].contains(&line.trim()) || line.contains("validate=");
-        assert!(!is_new, "{line}");
-    }
 }
 
 #[test]

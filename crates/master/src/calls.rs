@@ -3,9 +3,6 @@
 //!
 //! A *generation* is a revision as one push gave it to a host. The host keeps a journal for each generation, and reverts that journal
 //! when the master says that the generation is *withdrawn*.
-//!
-//! Hosts may run older versions of dsau. A test such as `remote.supports_strict()` asks for the version that brought the feature, so it
-//! also stands for the other options of that version.
 
 mod connector;
 pub mod events;
@@ -21,7 +18,7 @@ use std::time::{Duration, Instant};
 use bstr::{BString, ByteSlice};
 
 use crate::attempts::{Attempt, AttemptResult};
-use crate::fleet::RunReport;
+use crate::fleet::{RunReport, outdated};
 pub use connector::Connector;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, OutputLevel};
 use dsau_base::sys::Paths;
@@ -62,8 +59,6 @@ pub struct Run<'a> {
     pub classes: Vec<BString>,
     /// Whether `classes` are set by the policy. Then only the agent can tell whether they hold, and cfservd cannot.
     pub soft_classes: bool,
-    /// Whether the calls are a preview. A host whose dsau is too old for a preview is then not run, and fails as [`FailureKind::Unable`].
-    pub preview: bool,
     /// With staging: a dry run reads the revision that is passed to [`Run::call`], instead of the target of its host.
     pub offers_revisions: bool,
     /// Whether a host keeps a revision that is newer than the master knows, as after a restore of the master. Set for calls that are no
@@ -73,18 +68,8 @@ pub struct Run<'a> {
     pub list: &'a CfrunHosts,
     pub at_once: usize,
     pub connector: &'a Connector,
-    /// Called before the agent of a host with an earlier version of dsau is started.
-    pub on_old_host: &'a (dyn Fn(&CfrunHost, Lacks) + Sync),
     /// Gets messages for the user about a host.
     pub note: &'a (dyn Fn(&CfrunHost, &str) + Sync),
-}
-
-/// The oldest feature that the dsau of a host does not have. It lacks the later ones too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lacks {
-    Services,
-    Values,
-    Strict,
 }
 
 /// The result of one call.
@@ -94,13 +79,11 @@ pub struct CallResult {
     pub lines: Vec<BString>,
     /// The output was too long, and its end is omitted.
     pub is_truncated: bool,
-    pub failure: Option<(FailureKind, String)>,
-    /// The counts of the run, from a cfservd that sends them.
+    pub failure: Option<Failure>,
+    /// The counts of the run, if the agent has recorded them.
     pub ran: Option<RunCounts>,
-    /// What the run did, from a cfservd that sends reports.
+    /// What the run did, if the agent has reported it.
     pub report: Option<RunReport>,
-    /// The host's dsau is too old to revert a revision exactly, or to check that a revision works before it keeps it.
-    pub lacks_generations: bool,
 }
 
 impl CallResult {
@@ -162,14 +145,17 @@ impl CallResult {
     }
 }
 
+/// Why a call has failed, with the message.
+pub type Failure = (FailureKind, String);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailureKind {
     /// The host refused, or its agent failed.
     Failed,
     /// The host did not answer.
     Unreachable,
-    /// Its version of dsau cannot do what was asked.
-    Unable,
+    /// It runs another release of dsau, so its agent was not started.
+    Outdated,
 }
 
 /// What the work on one host is doing.
@@ -245,7 +231,7 @@ impl Run<'_> {
             compress: Compress::Auto,
             bind: self.list.bind_to,
             ipv4_only: false,
-            program: concat!("cfrun ", env!("CARGO_PKG_VERSION")).to_string(),
+            program: "cfrun".into(),
             known_addresses: self.connector.addresses_of(host),
             credentials: self.connector.credentials.clone(),
         };
@@ -257,19 +243,20 @@ impl Run<'_> {
         Ok(remote)
     }
 
+    /// Connects to a host, which must run this release.
+    fn reach(&self, number: usize) -> Result<Remote, Failure> {
+        let name = &self.hosts[number].name;
+        let remote = self.connect(number).map_err(|error| failure(name, &error))?;
+        if remote.check_release().is_err() {
+            return Err((FailureKind::Outdated, format!("{name}: {}", outdated(remote.version()))));
+        }
+        Ok(remote)
+    }
+
     /// Only connects to a host.
     pub fn probe(&self, number: usize) -> CallResult {
-        let host = self.hosts[number];
-        let connected = self.connect(number);
-        if connected.as_ref().is_ok_and(|remote| !remote.supports_revisions()) {
-            (self.note)(
-                host,
-                "its version of dsau cannot revert automatically if the change makes it unreachable",
-            );
-        }
         CallResult {
-            lacks_generations: connected.as_ref().is_ok_and(|remote| !remote.supports_generations()),
-            failure: connected.err().map(|error| failure(&host.name, &error)),
+            failure: self.reach(number).err(),
             ..CallResult::default()
         }
     }
@@ -318,78 +305,51 @@ impl Run<'_> {
         keeps_newer: bool,
     ) -> CallResult {
         let host = self.hosts[number];
-        let mut result = CallResult::default();
-
-        // The exit status of the agent, or `None` if the host is too old for a preview.
-        let status = self.connect(number).and_then(|mut remote| {
-            self.note_stale_name(host, remote.address());
-            let is_too_old_for_preview =
-                (self.preview && !remote.reports()) || (self.offers_revisions && !remote.supports_revisions());
-            if is_too_old_for_preview {
-                return Ok(None);
-            }
-            if !remote.supports_revisions() {
-                (self.on_old_host)(host, Lacks::Services);
-            } else if !remote.serves_values() {
-                (self.on_old_host)(host, Lacks::Values);
-            } else if !remote.supports_strict() {
-                (self.on_old_host)(host, Lacks::Strict);
-            }
-
-            result.lacks_generations = !remote.supports_generations();
-            let mut args = options.to_vec();
-            if let Some(revision) = revision
-                && self.offers_revisions
-            {
+        let mut args = options.to_vec();
+        if let Some(revision) = revision {
+            if self.offers_revisions {
                 args.extend(["--candidate", &revision.id].map(BString::from));
             }
-
-            // `--withdraw-to` and `--keep-newer` have nothing to do with strict sites, but came with the same version of dsau.
-            let knows_newer_options = remote.supports_strict();
             // The call names the generations that the host must revert. A host whose change has broken its fetching would not learn
             // them from the server.
-            if let Some(revision) = revision
-                && !revision.withdrawn.is_empty()
-                && !result.lacks_generations
-            {
+            if !revision.withdrawn.is_empty() {
                 let generations: Vec<String> = revision.withdrawn.iter().map(u64::to_string).collect();
                 args.push(format!("--withdraw={}", generations.join(",")).into());
-                if knows_newer_options {
-                    args.push(format!("--withdraw-to={}", revision.generation).into());
-                }
+                args.push(format!("--withdraw-to={}", revision.generation).into());
             }
-            if keeps_newer && knows_newer_options {
-                args.push("--keep-newer".into());
-            }
-            self.exec(number, &mut remote, args, &mut result).map(Some)
-        });
+        }
+        if keeps_newer {
+            args.push("--keep-newer".into());
+        }
 
+        let mut result = CallResult::default();
+        let status = self.reach(number).and_then(|mut remote| {
+            self.note_stale_name(host, remote.address());
+            self.exec(number, &mut remote, args, &mut result)
+                .map_err(|error| failure(&host.name, &error))
+        });
         result.failure = match status {
-            Ok(Some(0)) => None,
-            Ok(Some(status)) => Some((
+            Ok(0) => None,
+            Ok(status) => Some((
                 FailureKind::Failed,
                 format!("the agent of {} ended with status {status}", host.name),
             )),
-            Ok(None) => Some((
-                FailureKind::Unable,
-                format!("{} has a version of dsau that does not support previews", host.name),
-            )),
-            Err(error) => Some(failure(&host.name, &error)),
+            Err(failure) => Some(failure),
         };
         result
     }
 
     /// Ends the trial of a host: on a new connection, its agent checks that the revision works, and then keeps the revision. Returns the
-    /// failure, if any. Of a host with an older version of dsau, this shows only that it can be reached.
-    pub fn confirm(&self, number: usize, revision: u64) -> Option<(FailureKind, String)> {
-        let (kind, why) = self.ask(number, "--confirm", revision, Remote::supports_revisions)?;
+    /// failure, if any.
+    pub fn confirm(&self, number: usize, revision: u64) -> Option<Failure> {
+        let (kind, why) = self.ask(number, "--confirm", revision)?;
         let name = &self.hosts[number].name;
         Some((kind, format!("{name} did not confirm revision {revision}: {why}")))
     }
 
     /// Checks that a host is still well with a revision. Returns the failure, if any.
-    pub fn verify(&self, number: usize, revision: u64) -> Option<(FailureKind, String)> {
-        let (kind, why) = self.ask(number, "--verify", revision, Remote::supports_generations)?;
+    pub fn verify(&self, number: usize, revision: u64) -> Option<Failure> {
+        let (kind, why) = self.ask(number, "--verify", revision)?;
         let name = &self.hosts[number].name;
         Some((
             kind,
@@ -397,19 +357,10 @@ impl Run<'_> {
         ))
     }
 
-    /// Runs the agent with an option that takes a revision, if the agent has that option. The text of a failure is its last line of output.
-    fn ask(
-        &self,
-        number: usize,
-        option: &str,
-        revision: u64,
-        has_option: fn(&Remote) -> bool,
-    ) -> Option<(FailureKind, String)> {
+    /// Runs the agent with an option that takes a revision. The text of a failure is its last line of output.
+    fn ask(&self, number: usize, option: &str, revision: u64) -> Option<Failure> {
         let mut last = BString::default();
         let status = self.connect(number).and_then(|mut remote| {
-            if !has_option(&remote) {
-                return Ok(0);
-            }
             let args = [option.into(), revision.to_string().into()];
             remote.exec(&args, &[], &mut |line| line.clone_into(&mut last))
         });
@@ -438,17 +389,13 @@ impl Run<'_> {
             args.push("--silent".into());
         }
 
-        let agent_checks_classes = self.soft_classes && remote.reports();
-        if agent_checks_classes {
+        if self.soft_classes {
             args.push("--if-class".into());
             args.push(bstr::join(",", &self.classes).into());
         }
 
-        let classes = if agent_checks_classes { &[][..] } else { &self.classes };
+        let classes = if self.soft_classes { &[][..] } else { &self.classes };
         let note = |text: &str| (self.note)(host, text);
-        if !remote.keeps_transcripts() {
-            return collect(remote, &args, classes, result, &note);
-        }
 
         // The run gets an ID, by which its output can be requested again on a new connection.
         let random = dsau_base::sys::random;
@@ -464,7 +411,7 @@ impl Run<'_> {
         while is_interrupted && Instant::now() < deadline {
             thread::sleep(RESTART_INTERVAL);
             let mut remote = match self.connect(number) {
-                Ok(remote) if remote.keeps_transcripts() => remote,
+                Ok(remote) => remote,
                 Err(SourceError::Unreachable(_) | SourceError::Busy(..)) => continue,
                 _ => break,
             };
@@ -521,7 +468,7 @@ fn collect(
 }
 
 /// Classifies an error of a call. The message has the wording of cfengine 2, followed by the cause.
-fn failure(host: &str, error: &SourceError) -> (FailureKind, String) {
+fn failure(host: &str, error: &SourceError) -> Failure {
     let summary = match error {
         SourceError::Unreachable(_) => format!("No response hailing {host}"),
         SourceError::Authentication(_) => format!("Key-authentication for {host} failed"),

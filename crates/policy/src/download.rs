@@ -138,11 +138,6 @@ impl Download {
         })
     }
 
-    /// Whether it has a key that masters up to version 0.6.0 reject.
-    pub fn has_newer_keys(&self) -> bool {
-        !self.exclude.is_empty() || !self.initial.is_empty() || self.decompress
-    }
-
     /// The digest or commit, in lower case.
     pub fn pin(&self) -> Result<String, PolicyError> {
         let key = self.transport.pin_key();

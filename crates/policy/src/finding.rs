@@ -125,7 +125,6 @@ pub static CHECKS: &[Check] = &[
     ("shadowed-admit", "put the more specific path first"),
     ("denied-admit", "remove one of the rules"),
     ("open-admit", "name the hosts"),
-    ("leading-dot", "write '*.' before the domain"),
     ("world-writable", "remove the permission with o-w"),
     ("command-in-tmp", "move the program"),
     ("recursive-mode", "use a symbolic mode"),

@@ -1,7 +1,7 @@
 //! The behaviours that `StrictSite` selects, as cfagent.conf(5) lists them under "Strict sites".
 //!
 //! Each behaviour has a field, and the code that implements a behaviour tests that field. [`SiteRules::is_strict`] is only for code that
-//! deals with the setting as a whole, for example to turn it on, or to detect a peer that is too old for it.
+//! deals with the setting as a whole, for example to turn it on.
 
 /// How a site behaves. All fields are true on a strict site, and false by default. Each comment describes a strict site, and
 /// "otherwise" any other site.

@@ -30,7 +30,7 @@ use super::timeouts::{LINGER, REJECT};
 use crate::identity::identify_linked;
 use crate::links::LinkPeer;
 use dsau_base::sys::{Paths, clock};
-use dsau_master::fleet::{Archive, ReportedRevision, RunReport};
+use dsau_master::fleet::{Archive, RunReport};
 use dsau_transfer::keys::{NamedKey, PublicKey};
 use dsau_transfer::route::Route;
 use dsau_transfer::tls::Socket;
@@ -367,18 +367,9 @@ impl<'a> Connection<'a> {
             return ::log::debug!("{}: ignoring the report of a clone", self.client);
         }
 
-        let Some(mut report) = RunReport::decode(report) else {
+        let Some(report) = RunReport::decode(report) else {
             return ::log::warn!("{}: sent an invalid report", self.client);
         };
-
-        // Older agents do not know which revision they were served.
-        if let Some(served) = self.served.revision()
-            && !self.session.revisions()
-        {
-            let number = served.number;
-            let id = served.id.clone();
-            report.revision = Some(ReportedRevision { number, id });
-        }
 
         let name = self.peer.names.first().map(String::as_str).unwrap_or_default();
         let archive = Archive::of_node(&Paths::from_env());
@@ -404,17 +395,12 @@ impl<'a> Connection<'a> {
 
         if !self.slot.authenticate(config.max_connections) {
             let text = "Server is currently too busy -- increase MaxConnections or Splaytime?";
-            let refusal = RequestRefusal::request(Code::Busy, text, text);
-            if self.session.fleet() {
-                self.log_refusal(&refusal);
-                let busy = Reply::Busy {
-                    again: RETRY_AFTER,
-                    text: text.into(),
-                };
-                self.reply(id, &busy)?;
-            } else {
-                self.refuse(id, refusal)?;
-            }
+            self.log_refusal(&RequestRefusal::request(Code::Busy, text, text));
+            let busy = Reply::Busy {
+                again: RETRY_AFTER,
+                text: text.into(),
+            };
+            self.reply(id, &busy)?;
             return Ok(false);
         }
         Ok(true)
@@ -443,19 +429,12 @@ impl<'a> Connection<'a> {
             version,
             features,
             time: now,
-            program: BString::from(concat!("cfservd ", env!("CARGO_PKG_VERSION"))),
+            program: wire::program("cfservd"),
         };
         self.reply(id, &welcome)?;
-        self.assign_revision();
-        // Tell the client its revision. A client that does not know generations gets 0 as the generation.
-        if self.session.revisions() {
-            let mut revision = self.served.revision().cloned();
-            if let Some(revision) = revision.as_mut()
-                && features & wire::GENERATIONS == 0
-            {
-                revision.generation = 0;
-            }
-            self.reply(id, &Reply::Revision(revision))?;
+        if self.session.has_our_release() {
+            self.assign_revision();
+            self.reply(id, &Reply::Revision(self.served.revision().cloned()))?;
         }
 
         if features & wire::PACKED != 0 {

@@ -8,11 +8,12 @@ use bstr::{BStr, BString, ByteSlice};
 
 use super::config::Config;
 use super::exec;
+use dsau_base::version::{Release, VERSION};
 use dsau_transfer::fsx::Select;
 use dsau_transfer::keys::Machine;
 use dsau_transfer::wire::{
-    ByteRange, CHUNKS, Code, FEATURES, FLEET, FileRequest, GUESSES, Hello, KEY_NOT_ACCEPTED, MACHINES, MONITOR, OWNERS,
-    PACKED, REPORTS, REVISIONS, Request, RunningPolicy, VERSIONS,
+    self, ByteRange, Code, FileRequest, Hello, KEY_NOT_ACCEPTED, MONITOR, PACKED, REPORTS, Request, RunningPolicy,
+    VERSIONS,
 };
 
 /// The largest difference between the clocks with DenyBadClocks, in seconds; see cfservd.conf(5).
@@ -31,8 +32,9 @@ pub struct Session {
     state: SessionState,
     user: String,
     is_monitor: bool,
-    /// The features of HELLO and WELCOME that both sides have.
-    features: u32,
+    is_packed: bool,
+    /// The client's version of dsau.
+    version: String,
 }
 
 /// What the caller must do for a request. Every `root` is absolute and has no `..`.
@@ -143,7 +145,8 @@ impl Default for Session {
             state: SessionState::Greeting,
             user: String::new(),
             is_monitor: false,
-            features: 0,
+            is_packed: false,
+            version: String::new(),
         }
     }
 }
@@ -159,44 +162,14 @@ impl Session {
         self.is_monitor
     }
 
-    /// Whether the client has the feature `fleet` (POLICY, RAN and BUSY in share/doc/protocol.md).
-    pub fn fleet(&self) -> bool {
-        self.features & FLEET != 0
-    }
-
-    /// Whether the client has the feature `reports`.
-    pub(super) fn reports(&self) -> bool {
-        self.features & REPORTS != 0
-    }
-
-    /// Whether the client has the feature `revisions`.
-    pub(super) fn revisions(&self) -> bool {
-        self.features & REVISIONS != 0
-    }
-
-    /// Whether the client has the feature `values`, and so knows what a secret is.
-    pub(super) fn values(&self) -> bool {
-        self.features & dsau_transfer::wire::VALUES != 0
-    }
-
-    /// Whether the client has the feature `strict`.
-    pub(super) fn strict(&self) -> bool {
-        self.features & dsau_transfer::wire::STRICT != 0
-    }
-
-    /// Whether the client has the feature `roles`.
-    pub(super) fn roles(&self) -> bool {
-        self.features & dsau_transfer::wire::ROLES != 0
-    }
-
-    /// Whether the client has the feature `role_descriptions`.
-    pub(super) fn role_descriptions(&self) -> bool {
-        self.features & dsau_transfer::wire::ROLE_DESCRIPTIONS != 0
+    /// Whether the client runs this release. Any other may only send its report.
+    pub(super) fn has_our_release(&self) -> bool {
+        Release::of(&self.version).is_ours()
     }
 
     /// Whether replies are packed.
     pub(crate) fn packed(&self) -> bool {
-        self.features & PACKED != 0
+        self.is_packed
     }
 
     /// True until a HELLO is accepted.
@@ -218,25 +191,24 @@ impl Session {
             (SessionState::Greeting, Request::Hello(hello)) => match self.greet(config, now, &hello, identify) {
                 Ok(version) => {
                     self.state = SessionState::Ready;
-                    let known = if config.compress { FEATURES } else { FEATURES & !PACKED };
-                    self.features = hello.features & known;
-                    SessionAction::Welcome {
-                        version,
-                        features: self.features,
-                    }
+                    self.is_packed = config.compress && hello.features & PACKED != 0;
+                    let features = REPORTS | if self.is_packed { PACKED } else { 0 };
+                    SessionAction::Welcome { version, features }
                 }
                 Err(refusal) => SessionAction::Refuse(refusal),
             },
+            (SessionState::Ready, Request::Report(report)) => SessionAction::Report(report),
+            (SessionState::Ready, request) if !self.has_our_release() && !matches!(request, Request::Hello(_)) => {
+                SessionAction::Refuse(self.other_release())
+            }
             (SessionState::Ready, Request::Manifest { root, known, select }) => match normalize(root.as_ref()) {
                 Some(root) => SessionAction::Manifest { root, known, select },
                 None => SessionAction::Refuse(refuse_path(root.as_ref())),
             },
-            (SessionState::Ready, Request::Guess { root, known, select }) if self.features & GUESSES != 0 => {
-                match normalize(root.as_ref()) {
-                    Some(root) => SessionAction::Guess { root, known, select },
-                    None => SessionAction::Refuse(refuse_path(root.as_ref())),
-                }
-            }
+            (SessionState::Ready, Request::Guess { root, known, select }) => match normalize(root.as_ref()) {
+                Some(root) => SessionAction::Guess { root, known, select },
+                None => SessionAction::Refuse(refuse_path(root.as_ref())),
+            },
             (SessionState::Ready, Request::Fetch { root }) => match normalize(root.as_ref()) {
                 Some(root) => {
                     self.state = SessionState::Fetching { id, root };
@@ -256,27 +228,18 @@ impl Session {
                 }
                 SessionAction::Files { root, files, last }
             }
-            (SessionState::Ready, Request::Owners { users, groups }) if self.features & OWNERS != 0 => {
-                SessionAction::Owners { users, groups }
-            }
-            (SessionState::Ready, Request::Cut { root, file }) if self.features & CHUNKS != 0 => {
-                match normalize(root.as_ref()) {
-                    Some(root) => SessionAction::Cut { root, file },
-                    None => SessionAction::Refuse(refuse_path(root.as_ref())),
-                }
-            }
-            (SessionState::Ready, Request::Ranges { root, file, ranges }) if self.features & CHUNKS != 0 => {
-                match normalize(root.as_ref()) {
-                    Some(root) => SessionAction::Ranges { root, file, ranges },
-                    None => SessionAction::Refuse(refuse_path(root.as_ref())),
-                }
-            }
-            (SessionState::Ready, Request::Policy(policy)) if self.fleet() => SessionAction::Policy(policy),
-            (SessionState::Ready, Request::Report(report)) if self.reports() => SessionAction::Report(report),
-            (SessionState::Ready, Request::Pin(id)) if self.revisions() => SessionAction::Pin(id),
-            (SessionState::Ready, Request::Machine(digest)) if self.features & MACHINES != 0 => {
-                SessionAction::Machine(Machine(digest))
-            }
+            (SessionState::Ready, Request::Owners { users, groups }) => SessionAction::Owners { users, groups },
+            (SessionState::Ready, Request::Cut { root, file }) => match normalize(root.as_ref()) {
+                Some(root) => SessionAction::Cut { root, file },
+                None => SessionAction::Refuse(refuse_path(root.as_ref())),
+            },
+            (SessionState::Ready, Request::Ranges { root, file, ranges }) => match normalize(root.as_ref()) {
+                Some(root) => SessionAction::Ranges { root, file, ranges },
+                None => SessionAction::Refuse(refuse_path(root.as_ref())),
+            },
+            (SessionState::Ready, Request::Policy(policy)) => SessionAction::Policy(policy),
+            (SessionState::Ready, Request::Pin(id)) => SessionAction::Pin(id),
+            (SessionState::Ready, Request::Machine(digest)) => SessionAction::Machine(Machine(digest)),
             (SessionState::Ready, Request::Exec { args, classes }) => self.exec(config, &args, &classes),
             (state, request) => SessionAction::Refuse(RequestRefusal::fatal(
                 Code::Protocol,
@@ -318,8 +281,19 @@ impl Session {
             ));
         }
         self.user = user.into_owned();
-        self.is_monitor = hello.program == MONITOR;
+        let (program, dsau_version) = wire::split_program(&hello.program);
+        self.is_monitor = program == MONITOR.as_bytes();
+        self.version = dsau_version;
         Ok(version)
+    }
+
+    /// The code is "failed", because an agent takes "refused" to mean that the site has no values, or that its host has left a group.
+    fn other_release(&self) -> RequestRefusal {
+        let text = format!(
+            "the server runs dsau {VERSION}, and the client {}; upgrade the older one",
+            self.version
+        );
+        RequestRefusal::request(Code::Failed, text.clone(), text)
     }
 
     fn exec(&self, config: &Config, args: &[BString], classes: &[BString]) -> SessionAction {

@@ -121,8 +121,9 @@ impl Drop for Running {
     }
 }
 
-/// All features but PACKED, which these tests do not unpack.
-const PLAIN: u32 = wire::FEATURES & !wire::PACKED;
+/// Without PACKED, which most of these tests do not unpack.
+const PLAIN: u32 = wire::REPORTS;
+const PACKING: u32 = PLAIN | wire::PACKED;
 
 fn greeting(features: u32) -> Request {
     Request::Hello(Hello {
@@ -134,7 +135,7 @@ fn greeting(features: u32) -> Request {
             .as_secs()
             .cast_signed(),
         user: "root".into(),
-        program: "test".into(),
+        program: wire::program("test"),
     })
 }
 
@@ -469,7 +470,7 @@ fn busy_reply_has_retry_after_if_client_supports_it() {
     let mut second = running.tls();
     let mut third = running.tls();
     let _first = running.hello();
-    greeting(wire::FEATURES).encode(1, second.buffer()).unwrap();
+    greeting(PACKING).encode(1, second.buffer()).unwrap();
     assert!(matches!(reply(&mut second), Some(Reply::Busy { again: 1.., .. })));
     greeting(0).encode(1, third.buffer()).unwrap();
     let said = reply(&mut third);

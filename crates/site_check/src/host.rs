@@ -26,7 +26,7 @@ use crate::tree::ClassNames;
 use dsau_base::hosts::HostName;
 use dsau_base::template::GoldenTemplate;
 use dsau_policy::data::{self, Decider, Instances, Layer, Member, Precedence, Rank, Subgroups, Values};
-use dsau_policy::facts::VALUES_CLASS;
+use dsau_policy::facts::ALWAYS_DEFINED;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{
     ClassExpr, Context, HostClasses, Membership, Outline, PolicyError, Pos, Program, Rule, SiteNames, canonify,
@@ -203,7 +203,6 @@ impl<'s> Host<'s> {
                 .map(BString::from)
                 .collect(),
             name: (is_exact || site.outline.has_variable_imports()).then(|| name.into()),
-            knows_values: true,
         };
         Host {
             site,
@@ -211,12 +210,6 @@ impl<'s> Host<'s> {
             classes,
             key,
         }
-    }
-
-    /// Sets whether the agent of the host supports values, which agents before 0.4.0 do not.
-    pub fn knowing_values(mut self, knows_values: bool) -> Self {
-        self.key.knows_values = knows_values;
-        self
     }
 
     fn profile(&self) -> Profile {
@@ -245,8 +238,7 @@ impl<'s> Host<'s> {
             Membership::No if self.classes.group(class).is_none() && !self.site.host_classes.contains(class) => {
                 Membership::Unknown
             }
-            _ if class == VALUES_CLASS => Membership::of(self.key.knows_values),
-            _ if class == dsau_policy::facts::SERVICES_CLASS || class == "linux" => Membership::Yes,
+            _ if class == "linux" || ALWAYS_DEFINED.iter().any(|name| class == name) => Membership::Yes,
             known => known,
         }
     }

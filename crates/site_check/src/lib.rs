@@ -64,7 +64,7 @@ use bstr::{BString, ByteSlice};
 
 pub use destinations::HostCopy;
 use dsau_base::hosts::{CfrunHost, CfrunHosts, HostName};
-use dsau_policy::{HostClasses, Outline, PolicyError, Pos, Rule, STRICT_SITE};
+use dsau_policy::{HostClasses, Outline, PolicyError, Rule, STRICT_SITE};
 use dsau_transfer::fsx::Kind;
 pub use golden_files::{check_golden_files, check_uncopied_golden_files};
 use host::Host;
@@ -240,17 +240,6 @@ impl Site {
             Err(errors) => return Err(errors),
         };
         Ok(values.explain(name))
-    }
-
-    /// The place of the first rule or template of a host that agents without values would misread.
-    pub fn first_use_of_values(&self, host: &str) -> Option<Pos> {
-        Host::shared(self, host).knowing_values(false).first_use_of_values()
-    }
-
-    /// The place of the first value that a host drops, which agents up to 0.4.0 keep.
-    pub fn first_unset(&self, host: &str) -> Option<Pos> {
-        let values = Host::shared(self, host).values(host::Assumed::All).ok()?;
-        values.unset().next().map(|(_, pos)| pos.clone())
     }
 
     /// The rules that no `actionsequence` names for some host, and that run on a strict site: `FILE:LINE: SECTION: PROMISER`.

@@ -260,35 +260,25 @@ impl Site {
         Ok(())
     }
 
-    /// The golden files that every user can read in the site, but on no host, because rules restrict their modes. The Boolean is true if
-    /// a host with an old agent, which does not support values, would leave the file readable.
-    pub fn closed_by_rules(&self) -> BTreeMap<BString, bool> {
+    /// The golden files that every user can read in the site, but on no host, because rules restrict their modes.
+    pub fn closed_by_rules(&self) -> BTreeSet<BString> {
         let entries = &self.tree.entries;
         let is_open = |path: &BStr| {
             entries
                 .get(path)
                 .is_some_and(|entry| entry.kind == Kind::File && entry.mode & OTHERS_READ != 0)
         };
-        // For each wanted file that a host gets: whether any host leaves it readable. One such host settles the question.
-        let readability = |wanted: &dyn Fn(&BStr) -> bool, knows_values| {
-            let mut readable = BTreeMap::<BString, bool>::new();
-            for host in self.representatives().map(|host| host.knowing_values(knows_values)) {
-                let is_undecided = |path: &BStr| readable.get(path) != Some(&true) && wanted(path);
-                for (_, file) in host.installed(&is_undecided, Templates::Named) {
-                    *readable.entry(file.path.clone()).or_default() |= file.is_readable();
-                }
+        // For each such file that a host gets: whether any host leaves it readable. One such host settles the question.
+        let mut readable = BTreeMap::<BString, bool>::new();
+        for host in self.representatives() {
+            let is_undecided =
+                |path: &BStr| readable.get(path) != Some(&true) && is_open(path) && !path.ends_with(ENCRYPTED);
+            for (_, file) in host.installed(&is_undecided, Templates::Named) {
+                *readable.entry(file.path.clone()).or_default() |= file.is_readable();
             }
-            readable
-        };
-
-        // First find the files that are closed on all hosts whose agents support values (`true`). Then ask again about those files for
-        // agents without values (`false`); the second answer replaces the first.
-        let mut closed = readability(&|path| is_open(path) && !path.ends_with(ENCRYPTED), true);
-        closed.retain(|_, is_readable| !*is_readable);
-        if !closed.is_empty() {
-            closed.extend(readability(&|path| closed.contains_key(path), false));
         }
-        closed
+        readable.retain(|_, is_readable| !*is_readable);
+        readable.into_keys().collect()
     }
 
     /// For each of the hosts `new`, the golden files that it would make readable by every user, although they are private on all other
@@ -321,18 +311,10 @@ impl Site {
     }
 
     /// For each golden file that `wanted` selects and that some host gets: whether any host makes it readable by every user.
-    /// `knows_values` says for the name of a host whether its agent supports values.
-    pub fn readable(
-        &self,
-        wanted: &dyn Fn(&BStr) -> bool,
-        knows_values: &dyn Fn(&str) -> bool,
-    ) -> BTreeMap<BString, bool> {
+    pub fn readable(&self, wanted: &dyn Fn(&BStr) -> bool) -> BTreeMap<BString, bool> {
         let mut seen = HashSet::new();
         let mut readable = BTreeMap::new();
-        let hosts = self
-            .hosts
-            .iter()
-            .map(|name| Host::shared(self, name).knowing_values(knows_values(name)));
+        let hosts = self.hosts.iter().map(|name| Host::shared(self, name));
         for host in hosts.filter(|host| seen.insert(host.key())) {
             for (_, file) in host
                 .installed(wanted, Templates::Rendered)

@@ -38,7 +38,6 @@ pub(super) struct PolicyKey {
     pub asked: BTreeSet<BString>,
     /// The name of the host, if its policy is not to be shared.
     pub name: Option<String>,
-    pub knows_values: bool,
 }
 
 #[derive(Default)]
@@ -88,9 +87,6 @@ impl Site {
         let mut initial = facts::initial_context(&host, &facts::now());
         for class in &key.asked {
             initial.define(class);
-        }
-        if !key.knows_values {
-            initial.undefine(facts::VALUES_CLASS);
         }
         for name in REQUIRED.into_iter().filter(|name| self.has_value(name)) {
             initial.set(format!("global.{name}"), UNKNOWN);

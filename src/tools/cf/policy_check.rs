@@ -1,17 +1,14 @@
 //! Prints what the check of a site has found, and asks what only an evaluation of its policy on this machine can tell.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bstr::ByteSlice;
 
-use super::host_list::folded;
 use super::policy_reader::{PolicyReader, policy_host};
 use super::{lock_out, site};
 use dsau_base::diag::{Exit, Fail, stderr_line};
 use dsau_base::sys::Paths;
 use dsau_master::Master;
-use dsau_master::calls::Lacks;
 use dsau_master::groups::Groups;
 use dsau_master::push::{SiteError, check_site};
 use dsau_policy::{self as policy, About};
@@ -98,67 +95,12 @@ pub fn check_access(paths: &Paths, tree: &Path, name: &Path) -> Result<(), Fail>
     lock_out::check(paths, &reader, &programs, server.as_ref())
 }
 
-/// Warns of the hosts whose dsau is too old for the site in `tree`.
-pub fn warn_of_old_hosts(tree: &Path, hosts: &[(String, Lacks)]) {
-    let mut names: Vec<_> = hosts.iter().map(|(name, _)| name.as_str()).collect();
-    if Groups::read(&tree.join("inputs")).site_rules().is_strict() {
-        names.sort_unstable();
-        names.dedup();
-        stderr_line(&format!(
-            "cfrun: warning: dsau on {} is too old for StrictSite, and runs only the actionsequence as it is written",
-            folded(&names)
-        ));
-        stderr_line("  hint: 'csync_wizard --install --no-run HOST...' upgrades it");
-    }
-    warn_of_unsupported_values(tree, hosts);
-}
-
 /// The places of the rules that run only because the site sets `StrictSite`, each with its section and promiser.
 pub fn rules_woken_by_strict(paths: &Paths) -> Result<Vec<String>, Fail> {
     let tree = edited_tree(paths);
     let mut hosts = site::listed_hosts(&tree)?;
     hosts.push(policy::facts::HostFacts::detect().full);
     Ok(site::read(&tree, hosts)?.rules_of_unnamed_sections())
-}
-
-fn warn_of_unsupported_values(tree: &Path, hosts: &[(String, Lacks)]) {
-    let Ok(site) = site::listed_hosts(tree).and_then(|listed| site::read(tree, listed)) else {
-        return;
-    };
-
-    let mut by_place = BTreeMap::<_, Vec<&str>>::new();
-    for (host, lacks) in hosts {
-        let unsupported = match lacks {
-            Lacks::Strict => site.first_unset(host),
-            Lacks::Services | Lacks::Values => site.first_use_of_values(host),
-        };
-        if let Some(pos) = unsupported {
-            by_place.entry((pos.file, pos.line)).or_default().push(host);
-        }
-    }
-
-    for ((file, line), hosts) in &by_place {
-        stderr_line(&format!(
-            "cfrun: warning: dsau on {} is too old for {file}:{line}, and has not applied it as written",
-            folded(hosts)
-        ));
-    }
-
-    if by_place.keys().any(|(file, _)| !file.starts_with("values/")) {
-        stderr_line(
-            "  hint: upgrade it, or keep values and unless= in a file that is imported under the class dsau_values",
-        );
-    }
-}
-
-/// The place of the first rule in the policy of `tree` that agents of earlier versions refuse.
-pub fn rule_for_new_agents(paths: &Paths, tree: &Path) -> Option<String> {
-    let pos = PolicyReader::new(paths).rule_for_new_agents(&tree.join("inputs"))?;
-    Some(format!(
-        "{}:{}",
-        pos.file.rsplit('/').next().unwrap_or_default(),
-        pos.line
-    ))
 }
 
 /// Whether the policy in `inputs` sets a class with this name.

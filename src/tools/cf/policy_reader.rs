@@ -7,7 +7,7 @@ use bstr::ByteSlice;
 
 use dsau_base::sys::Paths;
 use dsau_policy::facts::{self, HostFacts, Machine};
-use dsau_policy::{self as policy, Context, Phase, PolicyError, Pos, Program};
+use dsau_policy::{self as policy, Context, Phase, PolicyError, Program};
 use dsau_server::Config;
 
 /// The facts of this machine, read once for all files.
@@ -35,23 +35,7 @@ impl<'a> PolicyReader<'a> {
 
     /// The programs of update.conf and cfagent.conf.
     pub fn policy(&self, inputs: &Path) -> Result<Vec<Program>, Vec<PolicyError>> {
-        self.policy_with(inputs, facts::initial_context(&self.host, &facts::now()))
-    }
-
-    /// The first rule that would make an agent of an earlier version refuse the policy. Such an agent lacks the class `dsau_services`,
-    /// so the policy is read without that class: rules that are imported only under it do no harm.
-    pub fn rule_for_new_agents(&self, inputs: &Path) -> Option<Pos> {
-        let mut old = facts::initial_context(&self.host, &facts::now());
-        old.undefine(facts::SERVICES_CLASS);
-        self.policy_with(inputs, old)
-            .ok()?
-            .iter()
-            .find_map(Program::needs_new_agent)
-            .cloned()
-    }
-
-    /// Reads update.conf and then cfagent.conf, starting with the classes and variables of `initial`.
-    fn policy_with(&self, inputs: &Path, mut initial: Context) -> Result<Vec<Program>, Vec<PolicyError>> {
+        let mut initial = facts::initial_context(&self.host, &facts::now());
         let env = std::env::vars_os().map(|(name, value)| (name.into_vec().into(), value.into_vec().into()));
         initial.set_env(env.collect());
         let mut machine = Machine::new(self.paths, self.host.clone()).with_inputs(inputs);

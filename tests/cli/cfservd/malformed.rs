@@ -63,7 +63,7 @@ pub fn requests(root: &str, now: i64) -> Vec<Request> {
         field("features", Sort::Fixed, 1u32.to_be_bytes()),
         field("time", Sort::Fixed, now.to_be_bytes()),
         text("user", "root"),
-        text("program", "test"),
+        text("program", &dsau::wire::program("test").to_string()),
     ];
     let manifest = vec![
         text("root", root),

@@ -431,7 +431,7 @@ fn greet_as(master: &Master, from: &Host, user: &str) -> dsau::tls::ClientStream
         features: 0,
         time: now.as_secs().cast_signed(),
         user: user.into(),
-        program: "test".into(),
+        program: dsau::wire::program("test"),
     };
     Request::Hello(hello).encode(0, stream.buffer()).unwrap();
     stream
@@ -468,7 +468,7 @@ fn root_option_is_for_root_only() {
         };
         manifest.encode(1, stream.buffer()).unwrap();
         let got = replies(&mut stream, |reply| matches!(reply, Reply::ManifestEnd { .. }));
-        let [Reply::Welcome { .. }, Reply::Entries(entries), _] = &got[..] else {
+        let [Reply::Welcome { .. }, Reply::Revision(_), Reply::Entries(entries), _] = &got[..] else {
             panic!("{got:?}")
         };
         assert_eq!(entries[0].digest.is_some(), served, "{user}");

@@ -143,7 +143,7 @@ fn file_is_not_replaced_without_its_original() {
 }
 
 #[test]
-fn wrong_paths_and_old_agents_stop_the_push() {
+fn wrong_paths_stop_the_push() {
     let site = Site::strict(1, "");
     let push = |policy: &str| {
         site.write("inputs/cfagent.conf", &format!("{STRICT}{policy}\n"));
@@ -154,24 +154,7 @@ fn wrong_paths_and_old_agents_stop_the_push() {
             .code(3)
             .stderr(contains("inputs/cfagent.conf:").and(contains("invalid path")));
     }
-
-    let report = RunReport {
-        version: "0.7.0".into(),
-        knows_roles: true,
-        knows_role_descriptions: true,
-        ..RunReport::default()
-    };
-    Archive::of_master(&site.master())
-        .file_pushed("127.0.0.2", report)
-        .unwrap();
-    site.write("roles/app/role.cf", "");
-    site.write("roles/app/role.toml", "adopt = '/etc/keys'");
-    for policy in ["control: adoptpaths = ( /a /b )", "classes: app = ( any )"] {
-        push(policy)
-            .code(1)
-            .stderr(contains("would adopt paths, but their dsau is too old"));
-    }
-    push("").success();
+    push("control: adoptpaths = ( /a /b )").success();
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! What the master does for rules of `releases:`. `tests/histories/releases.rs` has the agents.
 
-use dsau::master::fleet::{Archive, RunReport};
 use predicates::prelude::PredicateBooleanExt;
 
 use super::downloads::{pin, publish};
@@ -9,48 +8,6 @@ use super::*;
 const POLICY: &str =
     "classes: web = ( IPRange(127.0.0.2) ) copy: /cfengine_master/master_files dest=/ classdirs=true server=m\n";
 const SHOP: &str = "master_files/web/opt/shop";
-
-fn report_old_agent(site: &Site, client: usize) {
-    let report = RunReport {
-        version: "0.6.0".into(),
-        knows_roles: true,
-        ..RunReport::default()
-    };
-    let name = site.clients[client].host.address.to_string();
-    Archive::of_master(&site.master()).file_pushed(&name, report).unwrap();
-}
-
-#[test]
-fn old_agent_must_not_read_the_rule() {
-    testkit::needs!("curl");
-    let site = Site::strict(2, POLICY);
-    let rule = "releases: web:: /opt/shop\n";
-    let push = |rules: &str| {
-        report_old_agent(&site, 1);
-        site.write("inputs/cfagent.conf", &format!("{STRICT}{POLICY}{rules}"));
-        site.cfrun(&[])
-    };
-    publish(&site, SHOP, "1", "");
-    push(rule).code(1).stderr(contains("too old for that: 127.0.0.3"));
-    assert!(site.calls(0).is_empty());
-
-    site.write("inputs/cf.shop", rule);
-    push("import: web:: cf.shop\n").success();
-    push("import: dsau_releases:: cf.shop\n").success();
-}
-
-#[test]
-fn old_agent_must_not_get_initial_members() {
-    testkit::needs!("curl");
-    let site = Site::strict(2, POLICY);
-    publish(&site, SHOP, "1", "");
-    let text = fs::read_to_string(site.path(&format!("{SHOP}.cfdownload"))).unwrap();
-    pin(&site, SHOP, &format!("{text}initial = 'version'\n"));
-    report_old_agent(&site, 1);
-    site.cfrun(&[]).success();
-    report_old_agent(&site, 0);
-    site.cfrun(&[]).code(1).stderr(contains("too old for that: 127.0.0.2"));
-}
 
 #[test]
 fn check_judges_the_rule() {
@@ -88,16 +45,4 @@ fn check_judges_the_rule() {
     ] {
         check(rules).failure().stderr(contains(error));
     }
-}
-
-#[test]
-fn old_agent_must_not_get_derived_values() {
-    let site = Site::strict(2, POLICY);
-    let formula = "name = { dsau_derive = '{{host}}' }";
-    report_old_agent(&site, 1);
-    site.write("values/web.toml", formula);
-    site.cfrun(&[]).success();
-    report_old_agent(&site, 1);
-    site.write("values/all.toml", formula);
-    site.cfrun(&[]).code(1).stderr(contains("too old for that: 127.0.0.3"));
 }

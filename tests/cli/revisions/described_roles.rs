@@ -438,63 +438,6 @@ fn former_role_lists_what_goes_on() {
 }
 
 #[test]
-fn old_agent_gets_no_newer_tables() {
-    let site = Site::strict(1, "classes: app = ( any )\n");
-    let report = RunReport {
-        version: "0.7.0".into(),
-        knows_roles: true,
-        knows_role_descriptions: true,
-        ..RunReport::default()
-    };
-    Archive::of_master(&site.master()).file_pushed(FIRST, report).unwrap();
-    site.write(RULES, "");
-    site.write(DESCRIPTION, "[[after_leaving]]\ncommand = 'true'");
-    site.cfrun(&[])
-        .code(1)
-        .stderr(contains("[[after_leaving]], but their dsau is too old"));
-}
-
-#[test]
-fn old_agent_gets_no_described_role() {
-    let policy = "classes: app = ( IPRange(127.0.0.2) )\n";
-    let site = Site::strict(2, policy);
-    let report = |client: usize, knows_role_descriptions| {
-        let report = RunReport {
-            version: "0.6.0".into(),
-            knows_roles: true,
-            knows_role_descriptions,
-            ..RunReport::default()
-        };
-        let name = site.clients[client].host.address.to_string();
-        Archive::of_master(&site.master()).file_pushed(&name, report).unwrap();
-    };
-    site.write(RULES, "");
-    report(0, false);
-    site.cfrun(&[]).success();
-
-    site.write(DESCRIPTION, "version = '1'");
-    report(0, false);
-    report(1, false);
-    site.cfrun(&[])
-        .code(1)
-        .stderr(contains("too old for that: 127.0.0.2\n").and(contains("upgrade dsau")));
-    report(0, true);
-    site.cfrun(&[]).success();
-
-    let is_refused = |client: usize| {
-        let request = wire::Request::Manifest {
-            root: site.path(MOTD).to_str().unwrap().into(),
-            select: all(),
-            known: None,
-        };
-        let features = wire::FEATURES & !wire::ROLE_DESCRIPTIONS;
-        let replies = private::replies(&site, &site.clients[client].host, features, &[request]);
-        format!("{replies:?}").contains("too old")
-    };
-    assert_eq!([0, 1].map(is_refused), [true, false]);
-}
-
-#[test]
 fn rule_that_is_switched_off_loses_its_file() {
     let Some(site) = RoleSite::new() else { return };
     site.write("roles/app/forward", "text");

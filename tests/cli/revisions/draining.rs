@@ -16,14 +16,9 @@ fn site(clients: usize) -> Site {
     site
 }
 
-/// Without a state of the service, the report is that of an old agent.
-fn report(site: &Site, client: usize, is_drained: Option<bool>) {
-    let mut report = RunReport {
-        version: "0.5.0".into(),
-        knows_roles: is_drained.is_some(),
-        ..RunReport::default()
-    };
-    report.set_drains(is_drained.map(|is_drained| ("shop".into(), is_drained)));
+fn report(site: &Site, client: usize, is_drained: bool) {
+    let mut report = RunReport::default();
+    report.set_drains([("shop".into(), is_drained)]);
     let name = site.clients[client].host.address.to_string();
     Archive::of_master(&site.master()).file_pushed(&name, report).unwrap();
 }
@@ -51,7 +46,7 @@ fn half_of_the_hosts_run_at_a_time() {
 #[test]
 fn drained_host_goes_first() {
     let site = site(2);
-    report(&site, 1, Some(true));
+    report(&site, 1, true);
     site.write(MOTD, "two");
     site.hook(1, "case $* in *--health) ;; *) rm hook ;; esac; exit 1");
     site.cfrun(&["--batch", "2"]).code(1);
@@ -61,7 +56,7 @@ fn drained_host_goes_first() {
 #[test]
 fn rollout_spares_the_last_host_in_service() {
     let site = site(2);
-    (0..2).for_each(|client| report(&site, client, Some(false)));
+    (0..2).for_each(|client| report(&site, client, false));
     let healthy = "echo 'in service: shop'; echo 'stopped and drained: blog'";
     site.hook(0, healthy);
     site.hook(1, "echo 'drained until --undrain: shop'");
@@ -97,27 +92,13 @@ fn push_without_batches_warns_if_it_may_drain() {
         "inputs/cfagent.conf",
         &format!("control: drained = ( shop )\n{by_variable}"),
     );
-    report(&site, 0, Some(false));
+    report(&site, 0, false);
     for path in [MOTD, "master_files/all/etc/systemd/system/shop.service"] {
         site.write(path, "two");
         site.cfrun(&[]).success().stderr(contains("may drain 127.0.0.2 "));
     }
     site.write("master_files/all/etc/issue", "two");
     site.cfrun(&[]).success().stderr(contains("may drain").not());
-}
-
-#[test]
-fn old_agent_must_not_read_the_rule() {
-    let site = site(2);
-    report(&site, 1, None);
-    let group = "classes: web = ( IPRange(127.0.0.2) )\n";
-    site.write("inputs/cfagent.conf", &format!("{group}{}", RULE.replace("any", "web")));
-    site.cfrun(&[]).code(1).stderr(contains("too old for it: 127.0.0.3"));
-    site.write("inputs/cf.shop", RULE);
-    for class in ["web", "dsau_roles"] {
-        site.write("inputs/cfagent.conf", &format!("{group}import: {class}:: cf.shop\n"));
-        site.cfrun(&[]).success();
-    }
 }
 
 #[test]

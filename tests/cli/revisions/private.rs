@@ -11,8 +11,8 @@ use dsau::wire::{self, ByteRange, FileRequest, Hello, Reply, Request, RunningPol
 
 const SECRET: &str = "TOPSECRET";
 
-/// Sends requests as a client with these features; returns all replies up to the end of the connection.
-pub(super) fn replies(site: &Site, from: &Host, features: u32, requests: &[Request]) -> Vec<Reply> {
+/// Sends requests as a client with this version of dsau; returns all replies up to the end of the connection.
+pub(super) fn replies(site: &Site, from: &Host, version: &str, requests: &[Request]) -> Vec<Reply> {
     use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, socket};
     use std::io::Write;
     use std::os::fd::AsRawFd;
@@ -25,11 +25,11 @@ pub(super) fn replies(site: &Site, from: &Host, features: u32, requests: &[Reque
     let (mut stream, _) = identity.connect(TcpStream::from(fd), None, deadline).unwrap();
     let hello = Request::Hello(Hello {
         versions: wire::VERSIONS,
-        features: features & !wire::PACKED,
+        features: wire::REPORTS,
         time: jiff::Timestamp::now().as_second(),
         // As the fixture's clients do: a secret is served only to the user who owns it.
         user: support::user().name.into(),
-        program: "test".into(),
+        program: format!("dsau {version}").into(),
     });
     // A second greeting makes the server close the connection.
     let mut bytes = Vec::new();
@@ -90,10 +90,9 @@ fn disclosures(site: &Site, from: &Host, path: &std::path::Path, entry: &Entry) 
         Reply::Entries(entries) => entries.iter().any(|other| other.digest == entry.digest),
         _ => false,
     };
-    let versions = [wire::FEATURES, wire::FEATURES & !wire::REVISIONS];
-    let all = versions.map(|features| replies(site, from, features, &requests));
-    assert!(all.iter().all(|replies| replies.len() >= requests.len() - 2), "{all:?}");
-    all.iter().flatten().filter(|reply| discloses(reply)).count()
+    let replies = replies(site, from, dsau::version::VERSION, &requests);
+    assert!(replies.len() >= requests.len() - 2, "{replies:?}");
+    replies.iter().filter(|reply| discloses(reply)).count()
 }
 
 #[test]
@@ -276,8 +275,6 @@ fn file_does_not_leave_its_rule_by_a_rename_unasked() {
     site.write(key, SECRET);
     site.write("inputs/cfagent.conf", &rule("/etc/key"));
     site.cfrun(&[]).success();
-    let files = staging::PrivateFiles::read(&site.master()).unwrap();
-    assert_eq!(Vec::from_iter(files.needing_values()), [key]);
     fs::rename(site.path(key), site.path("master_files/all/etc/renamed")).unwrap();
     site.cfrun(&[]).code(1).stderr(contains("etc/renamed"));
     site.write("inputs/cfagent.conf", &rule("/etc/renamed"));
@@ -414,40 +411,6 @@ fn deny_rules_apply_to_revisions() {
     assert_eq!(
         entries.iter().map(|entry| &entry.path).collect::<Vec<_>>(),
         ["", "link", "motd"]
-    );
-}
-
-/// Earlier agents compare times: an older revision must look newer than what they have, but only where it differs.
-#[test]
-fn old_client_sees_a_rollback_as_a_change() {
-    let site = Site::staged(1);
-    site.write("master_files/all/same", "same");
-    site.cfrun(&[]).success();
-    let ctimes = || {
-        let request = Request::Manifest {
-            root: bytes(&site.path("master_files/all")),
-            known: None,
-            select: all(),
-        };
-        let replies = replies(
-            &site,
-            &site.clients[0].host,
-            wire::FEATURES & !wire::REVISIONS,
-            &[request],
-        );
-        let Reply::Entries(entries) = &replies[1] else {
-            panic!("{replies:?}")
-        };
-        (entries[1].ctime, entries[2].ctime)
-    };
-    site.write(MOTD, "bad");
-    site.hook(0, "[ ! -e hook ] || { rm hook; exit 1; }");
-    let (before, began) = (ctimes(), dsau::sys::clock::now());
-    site.cfrun(&["--batch", "1"]).code(1);
-    let after = ctimes();
-    assert!(
-        after.0 >= began && after.0 > before.0 && after.1 == before.1,
-        "{before:?} {after:?}"
     );
 }
 

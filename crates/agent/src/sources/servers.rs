@@ -262,6 +262,13 @@ impl Servers {
             }
         })?;
 
+        // A server of another release counts as dead, but gets the report, which tells it the version of this host.
+        if let Err(error) = remote.check_release() {
+            self.unreachable.insert(name.to_string(), error.to_string());
+            self.open.insert(name.to_string(), remote);
+            return Err(error);
+        }
+
         if remote.is_uplink() {
             self.choose_revision(&mut remote)?;
         } else if options.is_master {

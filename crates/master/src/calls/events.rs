@@ -1,4 +1,4 @@
-//! The lines of `cfagent --json` that the master acts on: cfagent(8), "Events". Older agents send fewer fields.
+//! The lines of `cfagent --json` that the master acts on: cfagent(8), "Events".
 
 use serde::{Deserialize, Serialize};
 

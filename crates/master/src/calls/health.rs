@@ -67,8 +67,7 @@ impl Run<'_> {
         Some(Health { worst: worst?, serving })
     }
 
-    /// Asks a host by `cfagent --activity` whether it runs the migration of `link`. `None` if it does not answer. An agent that is too old
-    /// for the question only shows that its host is back.
+    /// Asks a host by `cfagent --activity` whether it runs the migration of `link`. `None` if it does not answer.
     pub(crate) fn is_migrating(&self, host: usize, link: &str) -> Option<bool> {
         let expected = format!("migrating: {link}");
         let mut is_migrating = false;

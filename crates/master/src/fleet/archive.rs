@@ -289,12 +289,6 @@ impl Archive {
         read(&Store::reading(&self.dir), file)
     }
 
-    /// The report that a host gave in answer to its last push.
-    pub fn last_pushed(&self, name: &str) -> Option<RunReport> {
-        self.read(&pushed_file_of(name))
-            .map(|stored: StoredReport| stored.report)
-    }
-
     /// Removes the reports of the host with this name or address; gives how many. A short name does not stand for several hosts.
     pub fn retire(&self, host: &str) -> io::Result<usize> {
         let has_address = |stored: &StoredReport| !host.is_empty() && stored.address == host;

@@ -11,7 +11,6 @@
 //! | `report`, `note` | the report of one run, [`RunReport`], its changes and failures, and its limits |
 //! | `generations` | what a report says about trials and withdrawals: [`GenerationsReport`] |
 //! | `facts` | system, kernel, uptime and pending updates of a host: [`Facts`] |
-//! | `feature` | what the agent of a report is able to do |
 //! | `source` | the digest of what a client copies: [`SourceDigest`] |
 //! | `archive`, `history` | the reports that a master keeps, [`Archive`], and the recent runs of a host |
 //! | `sequence`, `newest` | the order of reports and calls, and the last run of each host: [`NewestReports`] |
@@ -26,7 +25,6 @@
 mod alerts;
 mod archive;
 mod facts;
-mod feature;
 mod generations;
 mod health;
 mod history;
@@ -46,7 +44,6 @@ mod state;
 pub use alerts::{Alert, alert};
 pub use archive::{Archive, LastChange, StoredReport};
 pub use facts::{Facts, Updates};
-pub(crate) use feature::Feature;
 pub use generations::{GenerationsReport, Withdrawn};
 pub use health::{ClusterHealth, Collection, HostLogs};
 pub use history::{PastRun, RunOutcome};
@@ -59,4 +56,4 @@ pub use page::{PageError, page};
 pub use report::{Leftover, MAX_NOTES, MAX_REPORT, PolicyCopy, ReportedRevision, RunReport, file_digest};
 pub use revisions::Revisions;
 pub use source::SourceDigest;
-pub use state::HostState;
+pub use state::{HostState, outdated};

@@ -156,6 +156,15 @@ impl Overview {
         hosts.into_iter().rev().collect()
     }
 
+    /// The hosts by the version of dsau in their last report.
+    pub fn versions(&self) -> BTreeMap<&str, Vec<&str>> {
+        let mut hosts = BTreeMap::<&str, Vec<&str>>::new();
+        for host in self.hosts.iter().filter(|host| !host.version.is_empty()) {
+            hosts.entry(&host.version).or_default().push(&host.name);
+        }
+        hosts
+    }
+
     /// Each thing that is left behind or not undone, with its hosts.
     pub fn leftovers(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut hosts = BTreeMap::<&str, Vec<&str>>::new();

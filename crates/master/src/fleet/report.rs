@@ -1,5 +1,5 @@
-//! The report of one run of the agent, as JSON. Unknown members are ignored and missing ones have defaults, so that clients
-//! and masters of different versions understand each other.
+//! The report of one run of the agent, as JSON. Unknown members are ignored and missing ones have defaults, so that a master
+//! reads the reports of all releases, whether they are stored or come from an outdated host.
 
 use std::collections::BTreeMap;
 
@@ -32,26 +32,6 @@ pub struct RunReport {
     pub host: String,
     /// The version of dsau.
     pub version: String,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_roles: bool,
-    /// The agent obeys `role.toml`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_role_descriptions: bool,
-    /// The agent obeys `releases:`, and `initial` of downloads.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_releases: bool,
-    /// The agent obeys `database=`, `buildinput=` and `cfrun --rebuild`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_databases: bool,
-    /// The agent has the class `dsau_when`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_when: bool,
-    /// The agent obeys `AdoptPaths`, and `adopt`, `[[mistake]]` and `[[after_leaving]]` in `role.toml`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_adoption: bool,
-    /// The agent evaluates derived values.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub knows_derived_values: bool,
     /// The start, in seconds since the epoch, by the clock of the client.
     pub began: i64,
     /// The duration.
@@ -69,7 +49,7 @@ pub struct RunReport {
     /// The files below the inputs directory that the policy was read from, with the first half of their BLAKE3 in hexadecimal.
     /// That of a missing file is empty.
     pub files: BTreeMap<String, String>,
-    /// The rules that write into the inputs directory. None from older versions.
+    /// The rules that write into the inputs directory. None if the policy was not evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy_copies: Option<Vec<PolicyCopy>>,
     /// `DryRun` in the policy kept the run from making a change.
@@ -108,13 +88,13 @@ pub struct RunReport {
     /// Other revisions whose files the host still has, because locks skipped their copies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub locked_revisions: Vec<ReportedRevision>,
-    /// What the host copies from servers. None from older versions, and where the list does not fit into a report.
+    /// What the host copies from servers. None if the policy was not evaluated, or the list does not fit into a report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sources: Option<Vec<SourceDigest>>,
     /// The classes that select directories for `classdirs=true`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub classes: Vec<String>,
-    /// What the host says about its revisions and their journals. None from versions that cannot revert a revision exactly.
+    /// What the host says about its revisions and their journals.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generations: Option<super::GenerationsReport>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -124,7 +104,6 @@ pub struct RunReport {
     /// The host is paused, or was just resumed. Unless the run is dry, it has not evaluated the policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
-    /// None from older versions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub facts: Option<super::Facts>,
 }

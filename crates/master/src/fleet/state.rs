@@ -8,6 +8,8 @@ use super::revisions::Edits;
 use super::sequence::{is_future, position};
 use super::{MasterTree, ReportedRevision, Revisions, RunReport, StoredReport};
 use crate::attempts::{Attempt, AttemptResult};
+use dsau_base::log::clean;
+use dsau_base::version::{Release, VERSION};
 use dsau_transfer::state::Contact;
 
 /// Seconds without a report after which a host is silent, unless three of its usual intervals are longer.
@@ -20,6 +22,8 @@ pub enum HostState {
     Failing,
     /// It has not reported for a long time, is refused, or could not be reached.
     Silent,
+    /// It runs another release than the master, which therefore serves it nothing.
+    Outdated,
     /// An administrator keeps it from changing.
     Paused,
     /// It has other content than it should have.
@@ -32,9 +36,10 @@ pub enum HostState {
 
 impl HostState {
     /// All states, the most urgent first.
-    pub const ALL: [HostState; 6] = [
+    pub const ALL: [HostState; 7] = [
         HostState::Failing,
         HostState::Silent,
+        HostState::Outdated,
         HostState::Paused,
         HostState::Behind,
         HostState::Unknown,
@@ -46,12 +51,26 @@ impl HostState {
         match self {
             HostState::Failing => "failing",
             HostState::Silent => "silent",
+            HostState::Outdated => "outdated",
             HostState::Paused => "paused",
             HostState::Behind => "behind",
             HostState::Unknown => "unknown",
             HostState::InSync => "in sync",
         }
     }
+}
+
+/// What is wrong with a host that has this version of another release, and the remedy.
+pub fn outdated(version: &str) -> String {
+    let remedy = if Release::of(version) > Release::ours() {
+        "upgrade the master"
+    } else {
+        "run 'csync_wizard --upgrade'"
+    };
+    format!(
+        "dsau {} does not work with the master's {VERSION}; {remedy}",
+        clean(version)
+    )
 }
 
 /// What a host should have.
@@ -114,6 +133,9 @@ impl Evidence<'_> {
             );
         }
 
+        if !report.version.is_empty() && !Release::of(&report.version).is_ours() {
+            return (HostState::Outdated, outdated(&report.version));
+        }
         if report.pause.is_some() {
             return match stored.pause(self.now) {
                 Some(pause) => (HostState::Paused, pause.to_string()),
@@ -158,7 +180,7 @@ impl Evidence<'_> {
     fn lag(&self, stored: &StoredReport) -> Result<Option<String>, String> {
         let report = &stored.report;
         if let Some(why) = &report.awaits_owner {
-            return Ok(Some(dsau_base::log::clean(why)));
+            return Ok(Some(clean(why)));
         }
         if report.unapplied {
             return Ok(Some("DryRun in its policy keeps it from making changes".into()));

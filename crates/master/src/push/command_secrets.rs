@@ -78,7 +78,6 @@ pub(super) fn add(
             }
             Some(Err(cause)) => cause.clone(),
             None if is_promotion => "its command had failed when this revision was made".into(),
-            None if request.kind == Kind::Push => "the cfrun that was typed is too old to run its command".into(),
             None => "a rollback runs no command".into(),
         };
 

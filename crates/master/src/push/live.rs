@@ -52,7 +52,7 @@ impl Prepared<'_> {
         drop(log);
 
         let mut review = Review::of_modes(&before, &frozen, &PrivateFiles::read(self.master)?);
-        review.opened(|paths| checked.stay_private(self.master, request, paths));
+        review.opened(|paths| checked.stay_private(request, paths));
         operator.tell(Notice::Review(&review));
         PrivateFiles::remember(self.master, &frozen, &review, checked.closed_by_rules().cloned())?;
 

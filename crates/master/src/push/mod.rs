@@ -4,7 +4,7 @@
 //! tree if a push with staging has to wait for the lock. Nothing here prints or asks: the caller does that, as the [`Operator`].
 //!
 //! [`Prepared::new`] takes the steps before the first call, in this order: `check` freezes the tree, `site` checks it, `fetch` gets its
-//! downloads, `old_agents` and the review may refuse it, and `staged` records it and makes the plan. [`Prepared::call`] then calls the
+//! downloads and the review may refuse it, and `staged` records it and makes the plan. [`Prepared::call`] then calls the
 //! hosts.
 //!
 //! With staging, the result is a plan: the stack of revisions that each host has after the push or rollback. A plain push commits the plan
@@ -26,7 +26,6 @@
 //! | `replaced` | what the hosts have now, for that check |
 //! | `live` | the same without staging, where hosts read the working tree |
 //! | `rollback` | restoring the working tree, and preparing a rollback |
-//! | `old_agents` | the table of what old agents and nodes lack |
 //! | `draining` | the hosts that a push without batches is likely to drain |
 //! | `standbys` | the second call of cluster nodes that wait for the owner of a package |
 
@@ -38,7 +37,6 @@ mod draining;
 mod fetch;
 mod foreign;
 mod live;
-mod old_agents;
 mod passed_check;
 mod replaced;
 mod rollback;
@@ -69,7 +67,6 @@ use dsau_policy::download::Download;
 use dsau_policy::{PolicyError, SiteRules};
 use dsau_site_check::SiteFinding;
 use dsau_transfer::fsx::Revision;
-pub use old_agents::Lack;
 use replaced::Replaced;
 pub use site::{SiteError, check_site, exposed_on_new_hosts};
 pub use source::{Origin, Source};
@@ -275,8 +272,6 @@ pub trait Operator {
     /// takes an evaluation as the agent makes it.
     fn keeps_access(&mut self, dir: &Path, name: &str) -> bool;
 
-    /// The nodes of the cluster of this machine.
-    fn cluster_nodes(&self) -> Vec<String>;
     /// Whether the push may go on despite the doubt.
     fn agrees(&mut self, doubt: &Doubt) -> bool;
     fn tell(&mut self, notice: Notice<'_>);
@@ -294,8 +289,6 @@ pub enum PushError {
     Access,
     #[error("the policy changed while it was being checked")]
     PolicyChanged,
-    #[error("{}", .0.message)]
-    TooOld(&'static Lack, Vec<String>),
     #[error("no host of this push has a built release at {0}")]
     NoRelease(String),
     #[error("this push would serve {link} before its migration, which {leader} runs")]

@@ -32,7 +32,7 @@ struct Passed {
     /// The digest of the contents of all plain files.
     contents: String,
     /// [`ClosedByRules`], with escaped paths.
-    closed_by_rules: Vec<(String, bool)>,
+    closed_by_rules: Vec<String>,
 }
 
 /// All that the check of a push depends on.
@@ -152,13 +152,7 @@ impl<'a> CheckInput<'a> {
             return None;
         }
 
-        Some(
-            passed
-                .closed_by_rules
-                .iter()
-                .map(|(key, needs_values)| (path_of(key), *needs_values))
-                .collect(),
-        )
+        Some(passed.closed_by_rules.iter().map(|key| path_of(key)).collect())
     }
 
     /// Records that this input has no finding.
@@ -166,7 +160,7 @@ impl<'a> CheckInput<'a> {
         let passed = Passed {
             input: self.digest,
             contents: plain_contents(self.tree),
-            closed_by_rules: Vec::from_iter(closed.iter().map(|(path, needs_values)| (key_of(path), *needs_values))),
+            closed_by_rules: Vec::from_iter(closed.iter().map(|path| key_of(path))),
         };
         Store::open(master.records())?.cache(FILE, &serde_json::to_vec(&passed)?)
     }
@@ -199,7 +193,7 @@ mod tests {
             site.master.push_log().unwrap().tree_at(number).unwrap()
         };
         let old = pushed();
-        let closed = ClosedByRules::from([(b"a\xff"[..].into(), true)]);
+        let closed = ClosedByRules::from([b"a\xff"[..].into()]);
         let input = CheckInput::new(&old, &["web1"], [old.clone()].into_iter());
         input.remember(&site.master, &closed).unwrap();
         edit(&site);

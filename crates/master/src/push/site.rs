@@ -7,16 +7,15 @@ use std::path::{Path, PathBuf};
 
 use bstr::{BStr, BString, ByteSlice};
 
-use super::{Notice, Operator, PushError, Replaced, Request, Source, old_agents};
-use crate::fleet::NewestReports;
+use super::{Notice, Operator, PushError, Replaced, Request, Source};
 use crate::history::Snapshot;
 use crate::staging::{StagingError, Targets};
 use crate::{Master, staging};
 use dsau_policy::Severity;
 use dsau_site_check::{Former, Purpose, Site, SiteFinding, Visitor};
 
-/// The golden files that only a rule keeps private, each with whether agents before 0.4.0 skip that rule.
-pub type ClosedByRules = BTreeMap<BString, bool>;
+/// The golden files that only a rule keeps private.
+pub type ClosedByRules = BTreeSet<BString>;
 
 /// Why a site cannot be checked.
 #[derive(Debug, thiserror::Error)]
@@ -156,7 +155,7 @@ impl Checked {
     }
 
     /// Those of these golden files that a rule keeps from being readable by every user.
-    pub fn stay_private(&self, master: &Master, request: &Request<'_>, paths: &[BString]) -> Vec<BString> {
+    pub fn stay_private(&self, request: &Request<'_>, paths: &[BString]) -> Vec<BString> {
         let read;
         let site = match self {
             Checked::Waived => None,
@@ -168,10 +167,8 @@ impl Checked {
         };
 
         let wanted: HashSet<&BStr> = paths.iter().map(|path| path.as_bstr()).collect();
-        let reports = NewestReports::read(master).unwrap_or_default();
-        let knows_values = |host: &str| reports.of(host).is_none_or(|report| old_agents::knows_values(&report));
         site.into_iter()
-            .flat_map(|site| site.readable(&|path| wanted.contains(path), &knows_values))
+            .flat_map(|site| site.readable(&|path| wanted.contains(path)))
             .filter(|(_, is_readable)| !is_readable)
             .map(|(path, _)| path)
             .collect()

@@ -107,8 +107,7 @@ impl Source {
             lineage: offer.lineage,
             refusal: offer
                 .refusal
-                .filter(|refusal| !refusal.is_for_old_masters)
-                .map(|Refusal { message, remedy, .. }| CheckoutError::Remote { message, remedy }),
+                .map(|Refusal { message, remedy }| CheckoutError::Remote { message, remedy }),
             command_outputs: offer.command_outputs,
             ..Source::working_tree(master)
         })

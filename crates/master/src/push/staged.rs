@@ -144,7 +144,6 @@ impl Prepared<'_> {
 
         // A stale tree is the cause of what the review would find, so it is named first.
         let comparison = Deployed::new(staging, request, &frozen)?.compare(source, operator)?;
-        super::old_agents::check(staging, &frozen, request, operator)?;
         self.review(staging, (&frozen, source.origin()), checked, request, operator)?;
         self.plan_migrations(staging, (&frozen, source.dir()), request, operator)?;
         request.check_stopped(staging, &frozen, self.rules, &self.migrations, operator)?;
@@ -286,7 +285,7 @@ impl Prepared<'_> {
             return Err(StagingError::Privacy(review.refusals.swap_remove(0)).into());
         }
 
-        let opened = review.opened(|paths| checked.stay_private(self.master, request, paths));
+        let opened = review.opened(|paths| checked.stay_private(request, paths));
         // A stored revision is known to be old. A command that prints an old text more likely reads an outdated copy of its store.
         let has_run_commands = request.kind == Kind::Push && !matches!(origin, Origin::Revision(_));
         let old_secrets = if has_run_commands {

@@ -35,7 +35,7 @@ pub struct Offer {
     ignored: Vec<String>,
     edits: Vec<String>,
     empty_directories: Vec<String>,
-    /// See [`super::Source::guessed_modes`]. The tree has their modes unchanged, because an old master would not ask.
+    /// See [`super::Source::guessed_modes`]. The tree has their modes unchanged.
     guessed_modes: Vec<String>,
     /// See [`crate::checkout::Tracking::file_mode`].
     pub(super) file_mode: Option<u32>,
@@ -44,14 +44,11 @@ pub struct Offer {
     pub(super) command_outputs: CommandOutputs,
 }
 
-/// A [`CheckoutError`] as text, so that a master understands it whatever its version.
+/// A [`CheckoutError`] as text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Refusal {
     pub message: String,
     pub remedy: String,
-    /// A master that knows this field ignores the refusal.
-    #[serde(default)]
-    pub is_for_old_masters: bool,
 }
 
 /// Supplies the master with the contents of an [`Offer`].
@@ -92,7 +89,6 @@ impl Offer {
                     refusal: Some(Refusal {
                         message: refusal.to_string(),
                         remedy: refusal.remedy(),
-                        is_for_old_masters: false,
                     }),
                     ..offer
                 });
@@ -123,15 +119,8 @@ impl Offer {
         self.refusal.is_none() && self.tree.objects.contains_key(SECRET_COMMANDS)
     }
 
-    /// Adds the secrets from commands. An old master would push the site without them, so it is made to refuse the offer.
+    /// Adds the secrets from commands.
     pub fn set_command_outputs(&mut self, outputs: CommandOutputs) {
-        if !outputs.is_empty() {
-            self.refusal = Some(Refusal {
-                message: format!("dsau on the master is too old for {SECRET_COMMANDS}"),
-                remedy: "upgrade it".into(),
-                is_for_old_masters: true,
-            });
-        }
         self.command_outputs = outputs;
     }
 

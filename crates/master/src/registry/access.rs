@@ -9,7 +9,7 @@ use super::names::{is_in_domain_or_network, own_directories};
 use super::{MACHINE_DIRECTORIES, Registry};
 use crate::history::{TreeState, class_name, private_files, top_names, value_classes};
 use dsau_base::hosts::HostName;
-use dsau_policy::facts::{Identity, ROLES_CLASS};
+use dsau_policy::facts::Identity;
 use dsau_policy::role_paths::RolePath;
 use dsau_policy::{KnownHost, Membership, Memberships, Outline, canonify};
 
@@ -149,25 +149,6 @@ impl<'a> Site<'a> {
             roles: access.roles(self.outline).cloned().collect(),
             expands_ranges: self.outline.has_ranges(),
         }
-    }
-
-    /// The first role that a host may have although its agent does not know roles.
-    pub fn role_of_old_agent(&self, host: KnownHost<'_>) -> Option<&'a String> {
-        if self.outline.roles().is_empty() {
-            return None;
-        }
-
-        let decide_class = |class: &BStr| {
-            if class == ROLES_CLASS {
-                Some(Membership::No)
-            } else {
-                self.address_class(class)
-            }
-        };
-        let classes = self.outline.classes_with(host, &decide_class);
-        self.access(host)
-            .roles(self.outline)
-            .find(|role| classes.has(role.as_str().into()) != Membership::No)
     }
 
     /// The groups and directories of a host.

@@ -27,11 +27,11 @@ mod queue;
 mod stop;
 mod witnesses;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::Master;
-use crate::calls::{CallResult, FailureKind, Progress, Run};
+use crate::calls::{CallResult, Failure, Progress, Run};
 use crate::fleet::{MAX_NOTES, NewestReports};
 use crate::staging::changes::Changes;
 use crate::staging::{Plan, Staging, StagingError};
@@ -48,10 +48,8 @@ pub use stop::Stopped;
 
 /// What happens during a push. Hosts are indices into [`Run::hosts`].
 pub enum Event<'a> {
-    /// A host did not answer before the first batch, and is left out.
+    /// A host did not answer before the first batch or is outdated, and is left out.
     Skipped(usize, CallResult),
-    /// The dsau of these hosts can neither prove a revision nor revert it exactly.
-    OldHosts(&'a [usize]),
     /// A batch begins: its number from 1, the number of batches, its hosts.
     Batch(usize, usize, &'a [usize]),
     /// The revision has changed nothing on these hosts, or they are standbys. So the first batch goes on with others.
@@ -69,7 +67,7 @@ pub enum Event<'a> {
     /// The hosts so far are checked again after this time.
     Pausing(Duration),
     /// A host that was good has failed since.
-    Relapsed(usize, (FailureKind, String)),
+    Relapsed(usize, Failure),
     /// These hosts failed. Those that were touched go back now.
     Stopping(&'a [usize]),
     /// These hosts do not answer. They are called again for this time.
@@ -109,13 +107,13 @@ pub(crate) struct Rollout<'a> {
 /// Why a rollout could not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum RolloutError {
-    #[error("no client is responding, so the revision cannot be tested")]
+    #[error("no client can be called, so the revision cannot be tested")]
     NoHost,
     #[error("it would drain {0}, and the other hosts of that service are drained, unhealthy or do not answer")]
     LastInService(String),
     #[error("{0} is the last host of a service, and cannot say whether it would be drained: {1}")]
     UnknownDrain(String, String),
-    #[error("{0} does not answer, and the order of the hosts must be kept")]
+    #[error("{0} cannot be called, and the order of the hosts must be kept")]
     SilentInOrder(String),
     #[error("{0} is paused, and the order of the hosts must be kept")]
     PausedAtStart(String),
@@ -369,22 +367,21 @@ impl Rollout<'_> {
         observe: &mut dyn FnMut(Event<'_>),
     ) -> Result<(Vec<usize>, Option<usize>), RolloutError> {
         let all: Vec<usize> = (0..self.run.hosts.len()).collect();
-        // For each host that answers: whether its dsau is too old for generations.
-        let mut answered = BTreeMap::new();
+        let mut answered = BTreeSet::new();
         self.run
             .each(&all, &|host| self.run.probe(host), &mut |progress| match progress {
                 Progress::Ended(host, result) if result.failure.is_some() => {
                     drains.set_out(host);
                     observe(Event::Skipped(host, result));
                 }
-                Progress::Ended(host, result) => {
-                    answered.insert(host, result.lacks_generations);
+                Progress::Ended(host, _) => {
+                    answered.insert(host);
                 }
                 Progress::Began(_) => {}
             });
 
         if self.batches.keeps_order {
-            if let Some(silent) = all.iter().find(|host| !answered.contains_key(host)) {
+            if let Some(silent) = all.iter().find(|host| !answered.contains(host)) {
                 return Err(RolloutError::SilentInOrder(self.name(*silent).into()));
             }
             if let Some(paused) = self.first_paused(&all) {
@@ -392,16 +389,11 @@ impl Rollout<'_> {
             }
         }
 
-        let master = self.batches.master.filter(|master| answered.contains_key(master));
-        let clients: Vec<usize> = answered.keys().copied().filter(|host| Some(*host) != master).collect();
+        let master = self.batches.master.filter(|master| answered.contains(master));
+        let clients: Vec<usize> = answered.iter().copied().filter(|host| Some(*host) != master).collect();
         // The master may be the only host that answers only if it is the only host of the rollout.
         if answered.is_empty() || (clients.is_empty() && all.len() > 1) {
             return Err(RolloutError::NoHost);
-        }
-
-        let old_hosts: Vec<usize> = answered.keys().copied().filter(|host| answered[host]).collect();
-        if !old_hosts.is_empty() {
-            observe(Event::OldHosts(&old_hosts));
         }
         Ok((clients, master))
     }

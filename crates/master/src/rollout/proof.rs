@@ -9,10 +9,8 @@ use super::canaries::Canaries;
 use super::witnesses::Witnesses;
 use super::{Event, Rollout};
 use crate::Master;
-use crate::calls::{CallResult, FailureKind, Progress};
+use crate::calls::{CallResult, Failure, FailureKind, Progress};
 use crate::fleet::{PromiseNote, Revisions, RunReport};
-
-type Failure = (FailureKind, String);
 
 /// What the hosts of a rollout have shown so far.
 pub(super) struct Proofs<'a> {
@@ -34,14 +32,10 @@ struct Good {
 }
 
 impl Good {
-    /// An older agent does not say what the revision did, only what its run did. So for such an agent any change counts as an effect.
     fn of(host: usize, result: &CallResult, canaries: &mut Canaries<'_>) -> Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
-        let has_changed = match generations {
-            Some(generations) => generations.has_effect,
-            None => report.is_none_or(RunReport::has_changed),
-        };
+        let has_changed = generations.is_some_and(|generations| generations.has_effect);
         // A standby, a cluster node that does not run the package, has only stored the files. That is no effect.
         let is_standby = report.is_some_and(|report| report.awaits_owner.is_some());
         let has_effect = has_changed && !is_standby;
@@ -140,7 +134,7 @@ impl<'a> Proofs<'a> {
 
     /// Returns a failure if the host has run other policy files than those of the revision, and so has not tried it.
     fn stale_policy(&self, host: usize, revision: u64, result: &CallResult) -> Option<Failure> {
-        // An older agent does not say which of its policy files come from elsewhere, so its files cannot be compared.
+        // Without `policy_copies`, the report does not say which policy files come from elsewhere.
         let report = result.report.as_ref().filter(|report| report.policy_copies.is_some())?;
         let trees = self.trees.lock().unwrap_or_else(PoisonError::into_inner);
         let why = match trees.stale_policy_file(revision, report) {

@@ -28,10 +28,7 @@ pub struct Stopped {
 
 /// Whether a host has run the revision `previous`, or has at least reverted the generation `tried`.
 fn is_back(result: &CallResult, previous: &Revision, tried: u64) -> bool {
-    // An older agent sends no report, so a call without a failure has to be enough.
-    let Some(report) = &result.report else {
-        return result.failure.is_none();
-    };
+    let Some(report) = &result.report else { return false };
     let has_reverted = report
         .generations
         .iter()

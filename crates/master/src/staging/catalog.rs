@@ -149,19 +149,9 @@ impl Catalog {
         Ok(cached.clone())
     }
 
-    /// The files of an assignment. `by_time` says that the client compares files by their times. The view then also needs the client's
-    /// earlier revisions, each with the time at which it was replaced: see [`RevisionView::list`].
-    pub fn view(&self, assignment: &Assignment, by_time: bool) -> Result<RevisionView, StagingError> {
-        let tree = self.tree(assignment)?;
-        let mut earlier_trees = Vec::new();
-        if by_time {
-            for (earlier, (_, replaced_at)) in assignment.earlier().zip(&assignment.target.earlier) {
-                if let Ok(tree) = self.tree(&earlier) {
-                    earlier_trees.push((tree, *replaced_at));
-                }
-            }
-        }
-        Ok(RevisionView::new(assignment.clone(), tree, earlier_trees))
+    /// The files of an assignment.
+    pub fn view(&self, assignment: &Assignment) -> Result<RevisionView, StagingError> {
+        Ok(RevisionView::new(assignment.clone(), self.tree(assignment)?))
     }
 
     fn tree(&self, assignment: &Assignment) -> Result<Arc<FrozenTree>, StagingError> {

@@ -67,8 +67,7 @@ fn view_of(catalog: &Catalog, host: &HostFacts, candidate: Option<&str>) -> Resu
     };
     let id = candidate.unwrap_or(&assignment.revision().id);
     let assignment = catalog.pin(&assignment, Client::Local(host), id)?;
-    let by_time = false;
-    catalog.view(&assignment, by_time).map(Some)
+    catalog.view(&assignment).map(Some)
 }
 
 fn source_error(path: &Path, error: LookupError) -> SourceError {

@@ -4,7 +4,7 @@
 //! Hosts are served the *members* of the download in place of that file. These are the *top*, which is the file or directory at the
 //! path of the download itself, and all that lies below the top.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::PathBuf;
 
@@ -181,17 +181,6 @@ impl Unpacked {
 
     pub fn failures(&self) -> usize {
         self.shapes.values().filter(|download| download.is_err()).count()
-    }
-
-    /// Whether two downloads that a host is served are directories for the same path on that host, for example `/opt/app` from both
-    /// `master_files/all` and `master_files/web`.
-    pub fn has_rivals(&self, is_served: impl Fn(&BStr) -> bool) -> bool {
-        let mut places = HashSet::new();
-        self.shapes
-            .iter()
-            .filter(|(path, download)| **download == Ok(Shape::Directory) && is_served(path.as_bstr()))
-            .filter_map(|(path, _)| place_of(path))
-            .any(|place| !places.insert(place))
     }
 }
 

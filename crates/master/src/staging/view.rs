@@ -17,7 +17,7 @@ use crate::registry::access::{Access, Site};
 use crate::secrets::in_memory;
 use dsau_policy::SiteRules;
 use dsau_policy::data::ValueFile;
-use dsau_policy::role_paths::{ROLES, RolePath, description_of_role};
+use dsau_policy::role_paths::{ROLES, RolePath};
 use dsau_transfer::fsx::{Entry, EntryRef, Kind, Label, Manifest, Revision, Select, any_matches};
 
 /// The most links that are followed for one path, as in Linux.
@@ -52,18 +52,14 @@ pub enum LookupError {
 pub struct RevisionView {
     assignment: Assignment,
     tree: Arc<FrozenTree>,
-    /// The revisions that the host had before, the latest first, each with the time at which it was replaced.
-    earlier: Vec<(Arc<FrozenTree>, i64)>,
     access: Access,
-    hides_secrets: bool,
-    /// The rules of the revision, or the default ones for a client that does not know them.
     rules: SiteRules,
     /// The file that tells a listed host of a strict revision who it is, and its content.
     identity: Option<(Entry, String)>,
 }
 
 impl RevisionView {
-    pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>, earlier: Vec<(Arc<FrozenTree>, i64)>) -> Self {
+    pub(super) fn new(assignment: Assignment, tree: Arc<FrozenTree>) -> Self {
         let targets = &assignment.snapshot.targets;
         let site = Site::new(&tree.outline, &tree.groups, &targets.registry);
         let host = targets.registry.known_host(&assignment.host);
@@ -93,49 +89,7 @@ impl RevisionView {
             rules,
             assignment,
             tree,
-            earlier,
-            hides_secrets: false,
         }
-    }
-
-    /// Hides all secrets, for a client that would show a secret like any other file.
-    pub fn without_secrets(self) -> Self {
-        RevisionView {
-            hides_secrets: true,
-            ..self
-        }
-    }
-
-    /// For a client that does not know `StrictSite`.
-    pub fn without_strict(self) -> Self {
-        RevisionView {
-            rules: SiteRules::default(),
-            identity: None,
-            ..self
-        }
-    }
-
-    /// Whether the client could not apply the revision with an agent that does not know roles.
-    pub fn needs_roles(&self) -> bool {
-        let registry = &self.assignment.snapshot.targets.registry;
-        let site = Site::new(&self.tree.outline, &self.tree.groups, registry);
-        site.role_of_old_agent(registry.known_host(&self.assignment.host))
-            .is_some()
-    }
-
-    /// Whether the client may have a role with a `role.toml`.
-    pub fn needs_role_descriptions(&self) -> bool {
-        self.access.roles(&self.tree.outline).any(|role| {
-            self.tree
-                .entries
-                .position(description_of_role(role).as_str().into())
-                .is_some()
-        })
-    }
-
-    /// Whether one download replaces another for the client. An agent that does not know downloads would mix their files.
-    pub fn replaces_download(&self) -> bool {
-        self.tree.downloads.has_rivals(|path| !self.is_hidden(path))
     }
 
     pub fn site_rules(&self) -> SiteRules {
@@ -192,7 +146,7 @@ impl RevisionView {
             .targets
             .registry
             .known_host(&self.assignment.host);
-        !self.hides_secrets && self.access.is_entrusted(class, host)
+        self.access.is_entrusted(class, host)
     }
 
     fn is_served(&self, directory: &BStr) -> bool {
@@ -281,9 +235,8 @@ impl RevisionView {
         }
 
         let Revision { number, id, .. } = self.revision();
-        let ends: Vec<i64> = self.earlier.iter().map(|(_, end)| *end).collect();
         let mut key = format!(
-            "{number} {id} {ends:?} {} {} {:?}",
+            "{number} {id} {} {} {:?}",
             self.rules.owners_by_name,
             self.tree.downloads.failures(),
             Vec::from_iter(self.tree.downloads.stamps())
@@ -335,9 +288,6 @@ impl RevisionView {
 
     /// The manifest of a resolved path, as [`dsau_transfer::fsx::scan`] gives it for a directory. Hidden directories of golden files are
     /// named but not entered; hidden values and roles are left out.
-    ///
-    /// Some clients copy a file only if its change time is later than that of their copy, so they would never return to an older revision.
-    /// The listing therefore dates a file no earlier than the host's last move from a revision in which the file differs.
     pub fn list(&self, root: &BStr, select: &Select) -> io::Result<Listing> {
         let mut listing = Listing::default();
         for part in self.parts(root, select) {
@@ -398,7 +348,6 @@ impl RevisionView {
             if is_listed {
                 let mut entry = Entry {
                     path,
-                    ctime: self.ctime(found),
                     digest: if select.digest && !is_hidden {
                         found.digest
                     } else {
@@ -421,19 +370,6 @@ impl RevisionView {
             }
         }
         Ok(())
-    }
-
-    /// The change time that the client sees: no earlier than its last move from a revision in which the file differs.
-    fn ctime(&self, entry: &EntryRef<'_>) -> i128 {
-        // At the top of a download, it is the time at which the release was superseded.
-        if entry.kind == Kind::Dir && entry.download_depth() == Some(0) {
-            return entry.ctime;
-        }
-        let differs = |tree: &FrozenTree| tree.get(entry.path).is_none_or(|old| old.digest != entry.digest);
-        self.earlier
-            .iter()
-            .find(|(tree, _)| differs(tree))
-            .map_or(entry.ctime, |(_, end)| entry.ctime.max((*end).into()))
     }
 
     /// Opens the content of the plain file at `path` below a resolved root. Mode, owner and times are those of the entry.

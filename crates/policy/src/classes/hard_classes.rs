@@ -40,24 +40,16 @@ pub(crate) static RESERVED: &[&str] = &[
     "dragonfly",
 ];
 
-/// The hard class of agents that know `services:`, `users:` and `validate=`. A policy imports such rules under it, because
-/// older agents refuse a file that has them.
-pub const SERVICES_CLASS: &str = "dsau_services";
-
-/// The hard class of agents that know values and `unless=`.
-pub const VALUES_CLASS: &str = "dsau_values";
-
-/// The hard class of agents that know `hold=`.
-pub const HOLD_CLASS: &str = "dsau_hold";
-
-/// The hard class of agents that know roles.
-pub const ROLES_CLASS: &str = "dsau_roles";
-/// Agents that know the section `releases` define this.
-pub const RELEASES_CLASS: &str = "dsau_releases";
-/// Agents that know `database=` and `buildinput=` define this.
-pub const DATABASES_CLASS: &str = "dsau_databases";
-/// Agents that know `when=`, ranges in groups, commands as in a shell, and the helpers for texts define this.
-pub const WHEN_CLASS: &str = "dsau_when";
+/// Hard classes of every agent. Policies import files under them.
+pub const ALWAYS_DEFINED: [&str; 7] = [
+    "dsau_services",
+    "dsau_values",
+    "dsau_hold",
+    "dsau_roles",
+    "dsau_releases",
+    "dsau_databases",
+    "dsau_when",
+];
 
 /// The hard class of a host on which the agent sees the cfexecd daemon. It spares a policy the call of the start script.
 pub const SCHEDULER_CLASS: &str = "dsau_cfexecd";
@@ -106,13 +98,6 @@ static DISTRIBUTIONS: &[&str] = &[
 /// Hard classes that are recognized only by their exact name.
 static SINGLE: &[&str] = &[
     "any",
-    SERVICES_CLASS,
-    VALUES_CLASS,
-    HOLD_CLASS,
-    ROLES_CLASS,
-    RELEASES_CLASS,
-    DATABASES_CLASS,
-    WHEN_CLASS,
     SCHEDULER_CLASS,
     TEST_CLASS,
     "VMware",
@@ -183,7 +168,13 @@ pub(crate) enum Shape {
 pub(crate) fn shape(name: &BStr) -> Shape {
     let text = name.to_str_lossy();
     let listed = |names: &[&str]| names.iter().any(|known| *known == text);
-    if listed(RESERVED) || listed(&WEEKDAYS) || listed(&MONTHS) || listed(SINGLE) || listed(DISTRIBUTIONS) {
+    if listed(RESERVED)
+        || listed(&WEEKDAYS)
+        || listed(&MONTHS)
+        || listed(SINGLE)
+        || listed(&ALWAYS_DEFINED)
+        || listed(DISTRIBUTIONS)
+    {
         return Shape::Possible;
     }
     if let Some(shape) = time(&text) {
@@ -328,7 +319,7 @@ pub(crate) fn rivals(name: &BStr) -> Option<&'static str> {
 
 /// Candidates for "did you mean".
 pub(crate) fn well_known() -> impl Iterator<Item = &'static str> {
-    let all = [RESERVED, &WEEKDAYS, &MONTHS, SINGLE, DISTRIBUTIONS];
+    let all = [RESERVED, &WEEKDAYS, &MONTHS, SINGLE, &ALWAYS_DEFINED, DISTRIBUTIONS];
     all.into_iter().flatten().copied()
 }
 

@@ -145,18 +145,7 @@ impl HostFacts {
         let machine = canonify(&self.machine);
         let release = canonify(&self.release);
         let mut out = vec!["any".into(), hard.clone(), format!("compiled_on_{hard}_gnu")];
-        out.extend(
-            [
-                super::SERVICES_CLASS,
-                super::VALUES_CLASS,
-                super::HOLD_CLASS,
-                super::ROLES_CLASS,
-                super::RELEASES_CLASS,
-                super::DATABASES_CLASS,
-                super::WHEN_CLASS,
-            ]
-            .map(String::from),
-        );
+        out.extend(super::ALWAYS_DEFINED.map(String::from));
 
         // One class for each prefix of the version: `cfengine_2`, `cfengine_2_2`, and so on.
         let mut language = String::from("cfengine");

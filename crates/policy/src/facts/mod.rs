@@ -22,9 +22,7 @@ mod measure;
 mod rank;
 pub(crate) mod world;
 
-pub use crate::classes::hard_classes::{
-    DATABASES_CLASS, HOLD_CLASS, RELEASES_CLASS, ROLES_CLASS, SCHEDULER_CLASS, SERVICES_CLASS, VALUES_CLASS, WHEN_CLASS,
-};
+pub use crate::classes::hard_classes::{ALWAYS_DEFINED, SCHEDULER_CLASS};
 pub use capacity::{CAPACITY_NAMES, may_explain};
 pub use clock::now;
 pub use distribution::CODENAME;

@@ -96,14 +96,6 @@ pub(super) fn check(lint: &mut Lint<'_>) {
         }
     }
 
-    for deny in &denies {
-        for host in deny.hosts.iter().filter(|host| host.starts_with(b".") && *host != ".*") {
-            let message =
-                format!("{host} denies the whole domain, but it matches no host in cfservd versions before 0.3");
-            found.push(("leading-dot", deny, message, "put '*' before the dot"));
-        }
-    }
-
     let found: Vec<_> = found
         .into_iter()
         .map(|(check, entry, message, hint)| (check, entry.rule.pos.clone(), message, hint))

@@ -283,7 +283,6 @@ fn shadowed_and_open_admits_are_found() {
             "7:2 open-admit"
         ]
     );
-    assert_eq!(found("deny:\n /srv .guest.example.org\n"), ["2:2 leading-dot"]);
     let fine = "admit:\n /srv/sub *\n /srv *.example.org\n linux::\n /x a.b\n hpux::\n /x c.d\n any::\n /srvx *\ndeny:\n /srv bad.example.org\n";
     assert_eq!(found(fine), NOTHING);
 }

@@ -2,8 +2,8 @@
 
 use bstr::{BString, ByteSlice};
 
+use super::Outline;
 use super::imports::Guard;
-use super::{HostClasses, Membership, Outline};
 use crate::PolicyError;
 use crate::adoption::{ADOPT_PATHS, is_valid};
 use crate::syntax::ast::{Assignment, Value};
@@ -26,12 +26,6 @@ impl Outline {
             Value::Word(word, _) | Value::Text(word, _) => Some(word),
             _ => None,
         })
-    }
-
-    /// Whether the site may adopt paths on this host.
-    pub fn may_adopt(&self, host: &HostClasses<'_>) -> bool {
-        self.adoptions()
-            .any(|(_, guards)| host.passes_all(guards) != Membership::No)
     }
 
     /// The words that would adopt nothing. Their files are named as in `inputs`.

@@ -13,7 +13,6 @@ use super::imports::{Guard, matches_import};
 use super::members::first_class;
 use super::{Group, Membership, Memberships, Outline};
 use crate::classes::ranges;
-use crate::facts::VALUES_CLASS;
 use crate::syntax::ast::{Call, Value};
 use crate::values::precedence::Subgroups;
 use crate::{ClassExpr, Context};
@@ -291,11 +290,9 @@ impl<'a> HostClasses<'a> {
     /// Whether the host meets one condition of a statement.
     pub(super) fn passes(&self, guard: &Guard) -> Membership {
         let (pattern, file) = match guard {
-            // A guard may test `VALUES_CLASS` only to keep a file from older agents. The file still says who belongs to its groups,
-            // so the guard also passes if it would hold on an agent that has this class.
+            // Every agent has `dsau_values`, and sites import the files that define their groups under it.
             Guard::Class(class) => {
-                let on_current_agent = |name: &BStr| (name == VALUES_CLASS).then_some(Membership::Yes);
-                return self.holds(class, &|_| None).max(self.holds(class, &on_current_agent));
+                return self.holds(class, &|name| (name == "dsau_values").then_some(Membership::Yes));
             }
             Guard::VariableImport { pattern, file } => (pattern.as_bstr(), file.as_bstr()),
         };

@@ -7,7 +7,6 @@
 
 mod adoption;
 mod classes;
-mod commands;
 mod dependencies;
 mod imports;
 mod members;

@@ -38,28 +38,6 @@ impl Outline {
         self.all_rules.iter().map(|(rule, guards)| host.has_rule(rule, guards))
     }
 
-    /// Whether a host may read a file in which a rule has this attribute, whatever the class of that rule.
-    pub fn reads_attribute(&self, name: &str, host: &HostClasses<'_>) -> bool {
-        self.reads_rule(host, |rule| rule.attrs.get(name).is_some())
-    }
-
-    /// Whether a host may read a file that has a rule of this section, whatever the class of that rule.
-    pub fn reads_section(&self, section: Section, host: &HostClasses<'_>) -> bool {
-        self.reads_rule(host, |rule| rule.section == section)
-    }
-
-    pub(super) fn reads_rule(&self, host: &HostClasses<'_>, is_wanted: impl Fn(&Rule) -> bool) -> bool {
-        self.all_rules.iter().any(|(rule, guards)| {
-            // Only the guards of the imports count, so drop the last guard, which is the rule's own class. The class `any` has no guard.
-            let imports = if rule.class.is_any() {
-                guards
-            } else {
-                &guards[..guards.len() - 1]
-            };
-            is_wanted(rule) && host.passes_all(imports) != Membership::No
-        })
-    }
-
     pub fn has_section(&self, section: Section) -> bool {
         self.all_rules().any(|rule| rule.section == section)
     }

@@ -93,17 +93,6 @@ impl Program {
         self.sequence.iter().filter(|entry| entry.stage == Stage::Main)
     }
 
-    /// The first rule that an agent without the class [`crate::facts::SERVICES_CLASS`] refuses.
-    pub fn needs_new_agent(&self) -> Option<&Pos> {
-        let is_new = |rule: &&Rule| {
-            matches!(rule.section, Section::Services | Section::Users | Section::Releases)
-                || ["validate", "allowremove", "containers"]
-                    .iter()
-                    .any(|name| rule.attrs.get(name).is_some())
-        };
-        self.rules.iter().find(is_new).map(|rule| &rule.pos)
-    }
-
     /// An error with its source line, if the text was kept.
     pub(crate) fn error_at(&self, pos: &Pos, message: String) -> PolicyError {
         let source = self

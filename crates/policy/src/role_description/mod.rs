@@ -46,13 +46,6 @@ pub struct RoleDescription {
     pub after_leaving: Vec<Probe>,
 }
 
-impl RoleDescription {
-    /// Whether it has `[[mistake]]` or `[[after_leaving]]`, which version 0.7 rejects.
-    pub fn has_newer_tables(&self) -> bool {
-        !self.mistakes.is_empty() || !self.after_leaving.is_empty()
-    }
-}
-
 /// The systems that a role supports, as classes such as `debian_12`.
 #[derive(Clone, Debug)]
 pub struct Systems {

@@ -98,12 +98,10 @@ impl Connection<'_> {
                     unsent_since.get_or_insert_with(Instant::now);
                 }
                 Ok(AgentEvent::Exit(status)) => {
-                    if self.session.fleet()
-                        && let Some(summary) = exec::run_summary(started)
-                    {
+                    if let Some(summary) = exec::run_summary(started) {
                         self.reply(id, &Reply::Ran(summary))?;
                     }
-                    if self.session.reports() && !report.is_empty() {
+                    if !report.is_empty() {
                         self.reply(id, &Reply::Report(report.into()))?;
                     }
                     self.reply(id, &Reply::Exit { status })?;

@@ -23,8 +23,6 @@ use dsau_transfer::wire::{self, Code, Delta, Reply};
 const MAX_BASES: usize = 2;
 
 const CLONE: &str = "this host's key was first used on another machine; add this host with csync_wizard on the master";
-const TOO_OLD: &str = "this host has a role, but its dsau is too old for roles; upgrade it";
-const IGNORES_DESCRIPTIONS: &str = "this host has a role with role.toml, but its dsau is too old for that; upgrade it";
 const UNLISTED: &str = "this host is not in cfrun.hosts; add it with csync_wizard on the master";
 
 /// What a connection is served from.
@@ -141,39 +139,14 @@ impl Connection<'_> {
             Served::Clone => Err(RequestRefusal::request(Code::Refused, CLONE, CLONE)),
             Served::Revision(_, Some(view)) => Ok(Some(Arc::clone(view))),
             Served::Revision(assignment, cached) => {
-                let mut view = self
+                let view = self
                     .context
                     .catalog
-                    .view(assignment, !self.session.revisions())
+                    .view(assignment)
                     .map_err(|error| unavailable(&error))?;
                 // A site may serve only the hosts in cfrun.hosts, and the members of the master's cluster.
                 if view.site_rules().serves_only_listed && assignment.host().is_none() && !has_own_key {
                     return Err(RequestRefusal::request(Code::Refused, UNLISTED, UNLISTED));
-                }
-
-                // An agent that does not know roles would remove the files that have moved from the site into its roles.
-                if !self.session.roles() && view.needs_roles() {
-                    return Err(RequestRefusal::request(Code::Refused, TOO_OLD, TOO_OLD));
-                }
-                // An agent that ignores `role.toml` would run a role on any system, and replace settings without consent.
-                if !self.session.role_descriptions() && view.needs_role_descriptions() {
-                    return Err(RequestRefusal::request(
-                        Code::Refused,
-                        IGNORES_DESCRIPTIONS,
-                        IGNORES_DESCRIPTIONS,
-                    ));
-                }
-                if !self.session.roles() && view.replaces_download() {
-                    let why = "this host gets two downloads for one path, and its dsau is too old for that";
-                    return Err(RequestRefusal::request(Code::Refused, why, why));
-                }
-
-                // An older agent gets a view without the features that it has not announced.
-                if !self.session.strict() {
-                    view = view.without_strict();
-                }
-                if !self.session.values() {
-                    view = view.without_secrets();
                 }
                 *cached = Some(Arc::new(view));
                 Ok(cached.clone())
@@ -195,8 +168,7 @@ impl Connection<'_> {
 
         let context = self.context;
         assignment.earlier().take(MAX_BASES).find_map(|earlier| {
-            let by_time = false;
-            let revision = context.catalog.view(&earlier, by_time).ok()?;
+            let revision = context.catalog.view(&earlier).ok()?;
             let view = AccessView::new(config, &self.peer, self.session.user(), Some(&revision));
             let opened = view.open(root).ok()?;
             let manifest = view.manifest(

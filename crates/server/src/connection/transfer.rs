@@ -60,7 +60,7 @@ impl Connection<'_> {
         }
 
         // If the client has the manifest of one of its earlier revisions, it gets only the differences.
-        let allows_delta = self.session.revisions() && manifest.is_staged() && manifest.unread().is_empty();
+        let allows_delta = manifest.is_staged() && manifest.unread().is_empty();
         let base = match known {
             Some(known) if allows_delta => self.earlier_manifest(config, root, select, known),
             _ => None,

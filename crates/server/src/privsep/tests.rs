@@ -156,10 +156,10 @@ fn hello() -> Request {
         .unwrap();
     Request::Hello(Hello {
         versions: (1, 1),
-        features: wire::FEATURES,
+        features: wire::REPORTS | wire::PACKED,
         time: now.as_secs().cast_signed(),
         user: "root".into(),
-        program: "test".into(),
+        program: wire::program("test"),
     })
 }
 

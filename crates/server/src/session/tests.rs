@@ -6,7 +6,7 @@ fn hello(time: i64) -> Request {
         features: 0,
         time,
         user: "root".into(),
-        program: "test".into(),
+        program: wire::program("test"),
     })
 }
 
@@ -23,7 +23,7 @@ fn ready(config: &Config) -> Session {
     let action = session.handle(config, 0, 1, hello(0), &mut |_| Ok(()));
     let welcome = SessionAction::Welcome {
         version: 1,
-        features: 0,
+        features: REPORTS,
     };
     assert_eq!(action, welcome);
     session
@@ -157,7 +157,7 @@ fn agent_is_started_for_allowed_users_only() {
 }
 
 #[test]
-fn chunk_requests_need_the_feature() {
+fn chunk_requests_are_checked() {
     let config = Config::default();
     let file = || FileRequest {
         path: "f".into(),
@@ -175,24 +175,8 @@ fn chunk_requests_need_the_feature() {
         file: file(),
         ranges: vec![ByteRange { at: 0, len: 1 }],
     };
-    for request in [cut("/srv"), ranges()] {
-        let action = handle(&mut ready(&config), &config, 2, request);
-        assert!(matches!(
-            action,
-            SessionAction::Refuse(RequestRefusal { close: true, .. })
-        ));
-    }
 
-    let mut session = Session::default();
-    let hello = Request::Hello(Hello {
-        versions: (1, 1),
-        features: u32::MAX,
-        time: 0,
-        user: "root".into(),
-        program: "test".into(),
-    });
-    let action = handle(&mut session, &config, 1, hello);
-    assert!(matches!(action, SessionAction::Welcome { features: FEATURES, .. }));
+    let mut session = ready(&config);
     assert!(
         matches!(handle(&mut session, &config, 2, cut("/srv/.")), SessionAction::Cut { root, .. } if root == "/srv/")
     );
@@ -211,30 +195,15 @@ fn chunk_requests_need_the_feature() {
 }
 
 #[test]
-fn policy_message_needs_the_feature() {
+fn policy_message_leaves_the_session_ready() {
     let config = Config::default();
-    let policy = || {
-        Request::Policy(RunningPolicy {
-            id: "abc".into(),
-            ..RunningPolicy::default()
-        })
-    };
-    let action = handle(&mut ready(&config), &config, 2, policy());
-    assert!(matches!(
-        action,
-        SessionAction::Refuse(RequestRefusal { close: true, .. })
-    ));
-
-    let mut session = Session::default();
-    let Request::Hello(mut hello) = hello(0) else { panic!() };
-    hello.features = FLEET;
-    assert!(!session.fleet());
-    handle(&mut session, &config, 1, Request::Hello(hello));
-    assert!(session.fleet());
-
-    let action = handle(&mut session, &config, 2, policy());
+    let mut session = ready(&config);
+    let policy = Request::Policy(RunningPolicy {
+        id: "abc".into(),
+        ..RunningPolicy::default()
+    });
+    let action = handle(&mut session, &config, 2, policy);
     assert!(matches!(action, SessionAction::Policy(policy) if policy.id == "abc"));
-    // POLICY leaves the session ready for a request.
     assert!(matches!(
         handle(&mut session, &config, 3, manifest("/srv")),
         SessionAction::Manifest { .. }

@@ -7,11 +7,9 @@ use super::*;
 #[test]
 fn unknown_or_disabled_features_are_not_confirmed() {
     for (compress, asked, got) in [
-        (true, u32::MAX, wire::FEATURES),
+        (true, u32::MAX, PACKING),
         (false, u32::MAX, PLAIN),
         (true, PLAIN, PLAIN),
-        (true, wire::PACKED | 1 << 20, wire::PACKED),
-        (true, 0, 0),
     ] {
         let running = Running::start(short(), |config| config.compress = compress);
         let mut stream = running.tls();
@@ -27,7 +25,7 @@ fn unknown_or_disabled_features_are_not_confirmed() {
 /// The frames of a fetch, each as a list of frame types: one, or those inside a PACKED.
 fn pieces(running: &Running, paths: &[&str]) -> Vec<Vec<u8>> {
     let mut stream = running.tls();
-    greeting(wire::FEATURES).encode(1, stream.buffer()).unwrap();
+    greeting(PACKING).encode(1, stream.buffer()).unwrap();
     assert!(matches!(reply(&mut stream), Some(Reply::Welcome { .. })));
     assert!(matches!(reply(&mut stream), Some(Reply::Revision(None))));
     Request::Fetch { root: running.root() }

@@ -4,8 +4,6 @@ use bstr::{BString, ByteSlice};
 
 use crate::policy::UNKNOWN;
 use crate::problem::{possible_error, site_error};
-use crate::tree::{ENCRYPTED, Tree};
-use dsau_base::template::GoldenTemplate;
 use dsau_base::text::did_you_mean;
 use dsau_policy::facts::CAPACITY_NAMES;
 use dsau_policy::role_paths::required_value;
@@ -242,42 +240,5 @@ impl Host<'_> {
         FACTS.contains(&name)
             || CAPACITY_NAMES.contains(&name)
             || context.get(name).map_or_else(may_be_set, has_placeholder)
-    }
-
-    /// See [`crate::Site::first_use_of_values`].
-    pub fn first_use_of_values(&self) -> Option<Pos> {
-        let prepared = self.prepare().ok()?;
-        let needs_values = |rule: &&Rule| rule.origin.is_some() || rule.attrs.get("unless").is_some();
-        if let Some(rule) = prepared.rules.iter().find(needs_values) {
-            return Some(rule.pos.clone());
-        }
-
-        let path = self
-            .sources(&prepared)
-            .iter()
-            .find_map(|source| self.first_file_with_values(source, &prepared))?;
-        Some(self.site.tree.pos(&path, 1))
-    }
-
-    /// The first template of a source that needs an agent with values, or else its first secret.
-    fn first_file_with_values(&self, source: &Source<'_>, prepared: &Prepared) -> Option<BString> {
-        let tree = &self.site.tree;
-        let encrypted_source = BString::from([&source.path, ENCRYPTED].concat());
-        let secret = Tree::below(&tree.entries, &source.path)
-            .map(|(_, path, _)| path)
-            .chain(tree.entries.get_key_value(&encrypted_source).map(|(path, _)| path))
-            .find(|path| tree.has_secrets && path.ends_with(ENCRYPTED))
-            .cloned();
-
-        let has_value = |template: &GoldenTemplate| template.names().any(|name| prepared.context.values().has(name));
-        let uses_values = |path: &BString| {
-            let template = self.template(path.as_bstr(), source.rule).ok().flatten();
-            // A template that a rule names always needs such an agent. One in a class directory does only if it uses a value.
-            !source.is_class_directory || template.is_some_and(has_value)
-        };
-        self.templates_of(source, &prepared.context)
-            .into_iter()
-            .find(uses_values)
-            .or(secret)
     }
 }

@@ -236,16 +236,6 @@ pub trait Source {
         Ok(None)
     }
 
-    /// False for a server that is too old to serve the values of a site.
-    fn serves_values(&self) -> bool {
-        true
-    }
-
-    /// False for a server that is too old to say which roles a host has.
-    fn serves_roles(&self) -> bool {
-        true
-    }
-
     /// Whether a reader of [`Source::fetch`] verifies the digest of the entry before it gives the last byte.
     fn vouches(&self) -> bool {
         false
@@ -319,8 +309,6 @@ macro_rules! forward_source {
         ) -> Result<Option<$crate::fsx::Update>, SourceError> {
             $inner.ask_again(root, select)
         }
-        fn serves_values(&$this) -> bool { $inner.serves_values() }
-        fn serves_roles(&$this) -> bool { $inner.serves_roles() }
         fn vouches(&$this) -> bool { $inner.vouches() }
         fn was_disconnected(&$this) -> bool { $inner.was_disconnected() }
         fn owner_names(&mut $this, users: &[u32], groups: &[u32]) -> Result<$crate::fsx::OwnerNames, SourceError> {

@@ -21,11 +21,6 @@ fn request(root: &Path, select: &Select, known: Option<[u8; 32]>) -> Request {
 }
 
 impl Remote {
-    /// Whether the server answers guesses on this connection. Only a revision cannot change before the answer is used.
-    pub(super) fn takes_guesses(&self) -> bool {
-        self.features & wire::GUESSES != 0 && self.revision.is_some()
-    }
-
     /// As [`crate::fsx::Source::manifest_while`].
     pub(super) fn listing(
         &mut self,
@@ -65,10 +60,8 @@ impl Remote {
     fn send_guesses(&mut self) -> Result<(), SourceError> {
         // This connects again if the server has closed the connection.
         self.stream()?;
-        let takes_guesses = self.takes_guesses();
-        let flight = match &mut self.guesses {
-            Some(guesses) if takes_guesses => guesses.take_flight(),
-            _ => return Ok(()),
+        let Some(flight) = self.guesses.as_mut().map(|guesses| guesses.take_flight()) else {
+            return Ok(());
         };
 
         let mut sent = Vec::new();

@@ -68,7 +68,7 @@ pub struct Options {
     pub bind: Option<IpAddr>,
     /// Use no IPv6 address of the server.
     pub ipv4_only: bool,
-    /// The name of the program, for the log of the server.
+    /// The name of the program in the greeting.
     pub program: String,
     /// For a server whose key is stored by name: the addresses to which that name has just resolved. The name is resolved again only
     /// if the server is at none of them.
@@ -92,7 +92,7 @@ impl Default for Options {
             compress: Compress::default(),
             bind: None,
             ipv4_only: false,
-            program: concat!("dsau ", env!("CARGO_PKG_VERSION")).to_string(),
+            program: "dsau".into(),
             known_addresses: Vec::new(),
             credentials: CredentialsCache::default(),
         }

@@ -34,7 +34,7 @@ impl Remote {
             let mut end = wanted.len();
             let mut files = Vec::new();
             for (index, entry) in (begin..).zip(wanted.skip(begin).iter()) {
-                if self.supports_chunks() && (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size) {
+                if (LARGE..=MAX_CHUNKED_SIZE).contains(&entry.size) {
                     files = basis_files(index);
                     if !files.is_empty() {
                         end = index;
@@ -66,12 +66,6 @@ impl Remote {
         basis_files: &[File],
         deliver: &mut Deliver<'_>,
     ) -> Result<bool, SourceError> {
-        // This reconnects if necessary. The server may then run another version, so its support for chunks is checked again.
-        self.stream()?;
-        if !self.supports_chunks() {
-            return Ok(false);
-        }
-
         let root = BString::from(root.as_os_str().as_bytes());
         // Without a basis file it is an ordinary fetch.
         if basis_files.is_empty() {

@@ -27,14 +27,15 @@ use crate::tls::Deadline;
 use crate::tls::Socket;
 use crate::wire::{self, FileRequest, Reply, Request, RunCounts, RunningPolicy, WANT_SIZE, WANT_WINDOW};
 use dsau_base::sys::wait;
+use dsau_base::version::Release;
 
 /// A server we are connected to.
 pub struct Remote {
     pub(super) params: ConnectParams,
     /// `None` after an error; the next request then connects again.
     pub(super) stream: Option<FrameStream>,
-    /// The features of the protocol that both sides have, as bits.
-    pub(super) features: u32,
+    /// The server's version of dsau, at the first connection.
+    version: String,
     /// The revision of the first connection. Later connections ask for it again.
     pub(super) revision: Option<Revision>,
     /// The generation that the server has offered on that connection.
@@ -45,7 +46,7 @@ pub struct Remote {
     pub(super) unread: Vec<(BString, String)>,
     notes: Vec<String>,
     pub(super) manifest_cache: Option<Arc<dyn ManifestCache>>,
-    /// `None` until there is a cache, and for a server that takes no guesses.
+    /// `None` until there is a cache, and for a server without staging.
     pub(super) guesses: Option<Guesses>,
     ran: Option<RunCounts>,
     report: Option<BString>,
@@ -83,7 +84,7 @@ impl Remote {
             first_generation: session.revision.as_ref().map(|offered| offered.generation),
             params,
             stream: Some(session.stream),
-            features: session.features,
+            version: session.version,
             id: 0,
             unread: Vec::new(),
             notes: session.notes,
@@ -92,6 +93,19 @@ impl Remote {
             ran: None,
             report: None,
         })
+    }
+
+    /// The server's version of dsau.
+    pub fn version(&self) -> &str {
+        &self.version
+    }
+
+    /// Fails if the server runs another release. Every request then fails in the same way, and only a report can be sent.
+    pub fn check_release(&self) -> Result<(), SourceError> {
+        if Release::of(&self.version).is_ours() {
+            return Ok(());
+        }
+        Err(self.params.other_release(&self.version))
     }
 
     /// Whether the connection runs over the link of this host.
@@ -113,7 +127,8 @@ impl Remote {
     pub fn set_manifest_cache(&mut self, manifest_cache: Option<Arc<dyn ManifestCache>>) {
         if let Some(cache) = &manifest_cache
             && self.guesses.is_none()
-            && self.takes_guesses()
+            // Only a revision cannot change before the answer to a guess is used.
+            && self.revision.is_some()
         {
             let name = manifest_cache::name_of_guesses(&self.params.server, self.params.address.port());
             self.guesses = Some(Guesses::load(Arc::clone(cache), name));
@@ -177,40 +192,12 @@ impl Remote {
         self.report.take()
     }
 
-    /// Whether the server sends and takes reports, and its agent can preview a new policy.
-    pub fn reports(&self) -> bool {
-        self.features & wire::REPORTS != 0
-    }
-
-    /// Whether the agent of the server can withdraw a revision exactly, and verify one.
-    pub fn supports_generations(&self) -> bool {
-        self.features & wire::GENERATIONS != 0
-    }
-
-    /// Whether the server's agent knows `StrictSite`.
-    pub fn supports_strict(&self) -> bool {
-        self.features & wire::STRICT != 0
-    }
-
-    /// Whether the server can send the result of a run again, also after its own restart.
-    pub fn keeps_transcripts(&self) -> bool {
-        self.features & wire::TRANSCRIPTS != 0
-    }
-
-    /// Whether the server knows revisions, and its agent can preview and confirm them.
-    pub fn supports_revisions(&self) -> bool {
-        self.features & wire::REVISIONS != 0
-    }
-
     /// Sends the server the report of a run. There is no answer: a report that is lost is replaced by that of the next run.
     /// `false` if it was not sent.
     pub fn send_report(&mut self, report: &[u8]) -> bool {
         self.params.options.connect = REPORT_TIMEOUT;
         self.params.options.timeout = REPORT_TIMEOUT;
-        if self.stream().is_err() || !self.reports() {
-            return false;
-        }
-        let Some(stream) = &mut self.stream else { return false };
+        let Ok(stream) = self.connection() else { return false };
         let request = Request::Report(report.into());
         let sent = request.encode(0, stream.buffer()).is_ok() && stream.out().flush().is_ok();
         if !sent {
@@ -222,8 +209,8 @@ impl Remote {
     /// Tells the server which policy runs here. If that fails, the greeting of the next connection tells it.
     pub fn tell_policy(&mut self, policy: RunningPolicy) {
         self.params.options.policy = Some(policy.clone());
-        if let Some(stream) = &mut self.stream
-            && self.features & wire::FLEET != 0
+        if self.check_release().is_ok()
+            && let Some(stream) = &mut self.stream
             && Request::Policy(policy).encode(0, stream.buffer()).is_ok()
         {
             stream.arm(self.params.deadline());
@@ -231,8 +218,14 @@ impl Remote {
         }
     }
 
-    /// The connection with a new deadline, because it may have been idle for any time. It is made again if the server has closed it.
+    /// The connection for a request.
     pub(super) fn stream(&mut self) -> Result<&mut FrameStream, SourceError> {
+        self.check_release()?;
+        self.connection()
+    }
+
+    /// The connection with a new deadline, because it may have been idle for any time. It is made again if the server has closed it.
+    fn connection(&mut self) -> Result<&mut FrameStream, SourceError> {
         if self.stream.as_ref().is_some_and(FrameStream::stale) {
             self.stream = None;
         }
@@ -253,7 +246,9 @@ impl Remote {
     fn reconnect(&mut self) -> Result<Session, SourceError> {
         let mut session = self.params.greet(self.params.open()?)?;
         self.notes.append(&mut session.notes);
-        self.features = session.features;
+        if Release::of(&session.version) != Release::of(&self.version) {
+            return Err(self.params.other_release(&session.version));
+        }
         if let Some(guesses) = &mut self.guesses {
             guesses.forget_answers();
         }
@@ -280,11 +275,6 @@ impl Remote {
         }
         self.stream = Some(session.stream);
         Ok(session.revision)
-    }
-
-    /// Whether the server supports delta transfer.
-    pub(super) fn supports_chunks(&self) -> bool {
-        self.features & wire::CHUNKS != 0
     }
 
     /// The ID for a request. The ID 0 is left to messages that belong to no request.
@@ -525,14 +515,6 @@ impl Source for Remote {
         }))
     }
 
-    fn serves_roles(&self) -> bool {
-        self.features & wire::ROLES != 0
-    }
-
-    fn serves_values(&self) -> bool {
-        self.features & wire::VALUES != 0
-    }
-
     fn vouches(&self) -> bool {
         true
     }
@@ -542,11 +524,6 @@ impl Source for Remote {
     }
 
     fn owner_names(&mut self, users: &[u32], groups: &[u32]) -> Result<OwnerNames, SourceError> {
-        self.stream()?;
-        if self.features & wire::OWNERS == 0 {
-            return Ok(OwnerNames::default());
-        }
-
         let limited = |ids: &[u32]| ids.iter().copied().take(wire::MAX_OWNERS).collect::<Vec<u32>>();
         let users = limited(users);
         let groups = limited(groups);

@@ -18,6 +18,7 @@ use crate::tls::Socket;
 use crate::tls::{Deadline, TlsError};
 use crate::wire::{self, Code, Hello, Reply, Request};
 use dsau_base::sys::clock;
+use dsau_base::version::{Release, VERSION};
 
 /// A server whose round trip is below this is reconnected with short attempts.
 const QUICK: Duration = Duration::from_millis(100);
@@ -27,8 +28,8 @@ pub(super) struct Session {
     pub stream: FrameStream,
     /// Messages for the user.
     pub notes: Vec<String>,
-    /// The features of the protocol that both sides have.
-    pub features: u32,
+    /// The server's version of dsau.
+    pub version: String,
     /// The revision that the server offers.
     pub revision: Option<Revision>,
 }
@@ -120,8 +121,12 @@ impl ConnectParams {
             ));
         }
 
-        let features = self.hello(&mut stream)?;
-        let revision = self.offered_revision(&mut stream, features)?;
+        let version = self.hello(&mut stream)?;
+        let revision = if Release::of(&version).is_ours() {
+            self.introduce(&mut stream)?
+        } else {
+            None
+        };
         self.is_near
             .set(stream.out().round_trip().is_some_and(|time| time < QUICK));
         // A new key is stored only after the server has accepted the greeting.
@@ -132,22 +137,38 @@ impl ConnectParams {
         Ok(Session {
             stream,
             notes,
-            features,
+            version,
             revision,
         })
     }
 
-    fn offered_revision(&self, stream: &mut FrameStream, features: u32) -> Result<Option<Revision>, SourceError> {
-        if features & wire::REVISIONS == 0 {
-            return Ok(None);
+    /// Reads the revision that the server offers, and names the policy and the machine of this host. Those two requests have no reply, so
+    /// they are sent together with the first that has one.
+    fn introduce(&self, stream: &mut FrameStream) -> Result<Option<Revision>, SourceError> {
+        let revision = match stream.next().map_err(|e| self.lost(e))? {
+            (_, Reply::Revision(revision)) => revision,
+            _ => {
+                return Err(SourceError::Protocol(format!(
+                    "{} did not send its revision",
+                    self.server
+                )));
+            }
+        };
+        if let Some(policy) = &self.options.policy {
+            stream.queue(0, &Request::Policy(policy.clone()))?;
         }
-        match stream.next().map_err(|e| self.lost(e))? {
-            (_, Reply::Revision(revision)) => Ok(revision),
-            _ => Err(SourceError::Protocol(format!(
-                "{} did not send its revision",
-                self.server
-            ))),
+        if let Some(machine) = self.credentials.machine {
+            stream.queue(0, &Request::Machine(machine.0))?;
         }
+        Ok(revision)
+    }
+
+    /// The error for a server with this version of another release. For the agent, such a master is as good as a dead one.
+    pub fn other_release(&self, version: &str) -> SourceError {
+        SourceError::Unreachable(format!(
+            "{} runs dsau {version}, and this machine {VERSION}",
+            self.server
+        ))
     }
 
     pub fn deadline(&self) -> Deadline {
@@ -161,8 +182,8 @@ impl ConnectParams {
             .map_err(|fault| SourceError::Authentication(fault.to_string()))
     }
 
-    /// Sends the greeting and reads the answer. Returns the features that both sides have.
-    fn hello(&self, stream: &mut FrameStream) -> Result<u32, SourceError> {
+    /// Sends the greeting and reads the answer. Returns the server's version of dsau.
+    fn hello(&self, stream: &mut FrameStream) -> Result<String, SourceError> {
         let time = clock::seconds();
         // The round trip of a link is not known, and counts as long.
         let round_trip = if self.way == Way::Direct {
@@ -170,44 +191,34 @@ impl ConnectParams {
         } else {
             Some(Duration::MAX)
         };
-        let offered = if self.options.compress.wants(round_trip) {
-            wire::FEATURES
+        let packed = if self.options.compress.wants(round_trip) {
+            wire::PACKED
         } else {
-            wire::FEATURES & !wire::PACKED
+            0
         };
-        let mut program = self.options.program.clone().into_bytes();
-        program.truncate(wire::MAX_NAME);
-
         let hello = Request::Hello(Hello {
             versions: wire::VERSIONS,
-            features: offered,
+            features: wire::REPORTS | packed,
             time,
             user: self.credentials.user.clone(),
-            program: program.into(),
+            program: wire::program(&self.options.program),
         });
         stream.queue(0, &hello)?;
 
         match stream.next().map_err(|e| self.lost(e))? {
-            (_, Reply::Welcome { version, features, .. })
-                if (wire::VERSIONS.0..=wire::VERSIONS.1).contains(&version) =>
-            {
-                let features = features & offered;
-                if features & wire::PACKED != 0 {
+            (
+                _,
+                Reply::Welcome {
+                    version,
+                    features,
+                    program,
+                    ..
+                },
+            ) if (wire::VERSIONS.0..=wire::VERSIONS.1).contains(&version) => {
+                if features & packed != 0 {
                     stream.allow_packed();
                 }
-
-                // The next two requests have no reply. They are only queued, and are sent together with the first request that has one.
-                if let Some(policy) = &self.options.policy
-                    && features & wire::FLEET != 0
-                {
-                    stream.queue(0, &Request::Policy(policy.clone()))?;
-                }
-                if let Some(machine) = self.credentials.machine
-                    && features & wire::MACHINES != 0
-                {
-                    stream.queue(0, &Request::Machine(machine.0))?;
-                }
-                Ok(features)
+                Ok(wire::split_program(&program).1)
             }
             (_, Reply::Busy { again, text }) => {
                 let why = format!("{}: {}", self.server, dsau_base::log::clean(&text.to_string()));

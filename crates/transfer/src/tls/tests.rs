@@ -149,7 +149,6 @@ fn remote_key_handshake_proves_client_key() {
 #[test]
 fn client_with_other_groups_proves_its_key() {
     use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-    // The first list is that of the versions up to 0.7.0.
     for (kx_groups, needs_retry) in [
         (vec![X25519, SECP256R1, SECP384R1], false),
         (vec![SECP384R1, X25519], true),

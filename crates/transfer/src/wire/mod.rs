@@ -23,6 +23,10 @@ mod request;
 #[cfg(test)]
 mod tests;
 
+use bstr::{BString, ByteSlice};
+
+use dsau_base::version::VERSION;
+
 pub use crate::fsx::manifest_order;
 pub use delta::Delta;
 pub use entry::{check_entry, put_entry, relative, take_manifest};
@@ -66,39 +70,15 @@ pub const MAX_CHUNKS: usize = 4096;
 pub const MAX_OWNERS: usize = 256;
 /// Ranges in one RANGES.
 pub const MAX_RANGES: usize = 2048;
-/// Feature: chunk lists and ranges of large files (CUT, RANGES, CHUNKS).
-pub const CHUNKS: u32 = 1;
-/// Feature: POLICY, RAN and BUSY.
-pub const FLEET: u32 = 2;
-/// Feature: OWNERS.
-pub const OWNERS: u32 = 16;
 /// Feature: PACKED.
 pub const PACKED: u32 = 4;
-/// Feature: REPORT in both directions, and an agent that can preview a new policy.
+/// Feature: REPORT. It is always set, and is all that machines of different releases have in common.
 pub const REPORTS: u32 = 8;
-/// Feature: REVISION, PIN and DELTA, and an agent that knows `--candidate` and `--confirm`.
-pub const REVISIONS: u32 = 32;
-/// Feature: generations in REVISION, and an agent that knows `--withdraw` and `--verify`.
-pub const GENERATIONS: u32 = 64;
-/// Feature: the first argument of EXEC may be [`RUN_ID`] or [`RESUME`], followed by 32 hexadecimal digits.
-pub const TRANSCRIPTS: u32 = 128;
-/// Feature: the server knows who may read the directory `values`, and its agent knows values.
-pub const VALUES: u32 = 256;
-/// Feature: the agent knows `StrictSite`, and entries whose owner is [`crate::fsx::PERSON`].
-pub const STRICT: u32 = 512;
-/// Feature: MACHINE.
-pub const MACHINES: u32 = 1024;
-/// Feature: the server knows who may read a role, and its agent knows roles.
-pub const ROLES: u32 = 2048;
-/// Feature: the agent fetches and obeys `role.toml`.
-pub const ROLE_DESCRIPTIONS: u32 = 4096;
-/// Feature: GUESS.
-pub const GUESSES: u32 = 8192;
 /// The bytes of all GUESS frames that a client sends before it reads an answer.
 pub const MAX_GUESSES: usize = 32 * 1024;
 /// The bytes of the entries in the answer to one GUESS.
 pub const MAX_GUESSED: usize = 32 * 1024;
-/// Names the run that EXEC starts.
+/// As the first argument of EXEC, followed by 32 hexadecimal digits: names the run.
 pub const RUN_ID: &str = "--run-id=";
 /// EXEC starts no agent, and sends the output and status of the run with this ID.
 pub const RESUME: &str = "--resume=";
@@ -108,27 +88,23 @@ pub const MAX_WITHDRAWN: usize = 32;
 pub const MAX_DELTA: usize = 50_000;
 /// Paths in one DELTA.
 pub const MAX_REMOVED: usize = 16;
-/// All features of this program.
-pub const FEATURES: u32 = CHUNKS
-    | FLEET
-    | GENERATIONS
-    | GUESSES
-    | MACHINES
-    | OWNERS
-    | PACKED
-    | REPORTS
-    | REVISIONS
-    | ROLE_DESCRIPTIONS
-    | ROLES
-    | STRICT
-    | TRANSCRIPTS
-    | VALUES;
 /// The largest report of a run, in bytes.
 pub const MAX_REPORT: usize = 24 * 1024;
 /// WANT frames that a client sends before the first of them is answered.
 pub const WANT_WINDOW: usize = 3;
 /// The payload of one WANT frame of our client, in bytes.
 pub const WANT_SIZE: usize = 16 * 1024;
+
+/// The field `program` of HELLO and WELCOME: the name, and the version of dsau.
+pub fn program(name: &str) -> BString {
+    format!("{name} {VERSION}").into()
+}
+
+/// The name and the version in the field `program`.
+pub fn split_program(program: &[u8]) -> (&[u8], String) {
+    let (name, version) = program.rsplit_once_str(" ").unwrap_or((program, b""));
+    (name, version.escape_ascii().to_string())
+}
 
 /// A message that cannot be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -33,13 +33,11 @@ pub(crate) fn try_push(paths: &Paths, names: &[String]) -> BTreeMap<String, Push
         options: vec!["--version".into()],
         classes: Vec::new(),
         soft_classes: false,
-        preview: false,
         offers_revisions: false,
         keeps_newer: true,
         paths: paths.clone(),
         list: &list,
         at_once: AT_ONCE,
-        on_old_host: &|_, _| {},
         note: &|_, _| {},
     };
 

@@ -51,14 +51,7 @@ impl Recorder {
         let mut notes = Notes::new(paths.inputs());
         notes.report = RunReport {
             host: host.full.clone(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            knows_roles: true,
-            knows_role_descriptions: true,
-            knows_releases: true,
-            knows_databases: true,
-            knows_when: true,
-            knows_adoption: true,
-            knows_derived_values: true,
+            version: dsau_base::version::VERSION.into(),
             began: jiff::Timestamp::now().as_second(),
             ..RunReport::default()
         };
@@ -138,8 +131,6 @@ impl Recorder {
         let is_paused = ending.pause.is_some() && !options.dry_run;
         let report = &mut self.notes.report;
         if is_paused {
-            // A master of version 0.4.0 knows no pause, and must not take the host to be in sync.
-            report.unapplied = true;
             report.sources = None;
             report.policy_copies = None;
         } else if report.status != exit_status::COMPLETE && report.failures.is_empty() && did_nothing {

@@ -6,7 +6,6 @@
 use std::cell::Cell;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use bstr::BString;
@@ -16,7 +15,7 @@ use super::mode::Action;
 use super::operator::{self, Terminal};
 use super::output::{Form, Printer};
 use super::results::Results;
-use super::revisions::{self, Revisions};
+use super::revisions::Revisions;
 use super::select::{self, Selection};
 use super::{
     Options, check_permission, hosts_file, interrupt, output_dir, own_host, refuse_on_client, role, source, trusted,
@@ -27,7 +26,7 @@ use dsau_base::hosts::{BatchSizes, CfrunHost, CfrunHosts};
 use dsau_base::sys::Paths;
 use dsau_base::text::same_host;
 use dsau_master::attempts::{self, AttemptResult};
-use dsau_master::calls::{Connector, Lacks, MAX_PARALLEL, Run, default_parallel};
+use dsau_master::calls::{Connector, MAX_PARALLEL, Run, default_parallel};
 use dsau_master::fleet::Archive;
 use dsau_master::push::{Kind, Pace, Prepared, Request, Source};
 use dsau_master::rollout::{Batches, LostHosts, RolloutError};
@@ -120,7 +119,6 @@ impl<'a> Call<'a> {
 
         // Check the site, record the push and assign the revisions.
         let mut push = self.prepare(staging, source.as_mut(), &list, &hosts, is_for_all)?;
-        let master_tree = if self.master.is_some() { tree } else { None };
         if is_dry && matches!(self.action, Action::Rollback { is_staged: false, .. }) {
             stderr_line("cfrun: without staging, hosts can preview only the working tree; no host was called");
             return Ok(Exit::Done);
@@ -134,12 +132,6 @@ impl<'a> Call<'a> {
         let is_concise = form == Form::Changes;
 
         // Describe how each host is called.
-        let old_hosts = OldHosts {
-            paths,
-            tree: master_tree.as_deref(),
-            unsupported_rule: OnceLock::new(),
-            unreported: Mutex::default(),
-        };
         let at_once = options.parallel.or_else(|| u16::try_from(list.max_child?).ok());
         let connector = match &push {
             Some(push) => push.connector(&host_names(&hosts)),
@@ -147,13 +139,11 @@ impl<'a> Call<'a> {
         };
         let run = Run {
             connector: &connector,
-            on_old_host: &|host, lacks| old_hosts.add(host, lacks),
             hosts: &hosts,
             trusted: trusted(&hosts, options.trust, paths),
             options: agent_options,
             soft_classes: has_policy_classes && !classes.is_empty(),
             classes,
-            preview: options.preview,
             offers_revisions: is_dry && push.as_ref().is_some_and(|push| push.plan().is_some()),
             keeps_newer: is_staged && self.action.kind() != Kind::Push,
             list: &list,
@@ -182,11 +172,6 @@ impl<'a> Call<'a> {
         {
             let mut revisions = Revisions::new(master, &hosts, push, matches!(self.action, Action::Rollback { .. }));
             revisions.is_concise = is_concise;
-            // This warning goes by the last reports of the hosts. A rollout asks the hosts for their versions, and warns then.
-            if push.pace() == Pace::AtOnce {
-                let is_rollout = false;
-                revisions::warn_of_old_hosts(&hosts, &revisions.old_hosts(), is_rollout);
-            }
             results.revisions = Some(revisions);
             results.has_closing_line = shows_changes || push.pace() == Pace::Batches;
         }
@@ -201,9 +186,7 @@ impl<'a> Call<'a> {
             interrupt::watch(staged_master, &hosts, results.finished(), self.audit.clone());
         }
 
-        let exit = self.call(&run, results, push.as_mut());
-        old_hosts.warn();
-        exit
+        self.call(&run, results, push.as_mut())
     }
 
     /// Reads the file of hosts, and checks that this user may call them. Returns its path and its hosts.
@@ -423,45 +406,6 @@ impl<'a> Call<'a> {
     }
 }
 
-/// The hosts that turn out to have a dsau that is too old for the policy. The threads of the calls share this.
-struct OldHosts<'a> {
-    paths: &'a Paths,
-    /// The site that is pushed; `None` unless this machine is a master.
-    tree: Option<&'a Path>,
-    /// The place of the first rule that an agent without services refuses. It is looked up when it is first needed.
-    unsupported_rule: OnceLock<Option<String>>,
-    unreported: Mutex<Vec<(String, Lacks)>>,
-}
-
-impl OldHosts<'_> {
-    /// Warns at once if the host will refuse the policy. Otherwise the host is noted for the warning at the end, [`OldHosts::warn`].
-    fn add(&self, host: &CfrunHost, lacks: Lacks) {
-        let find = || policy_check::rule_for_new_agents(self.paths, self.tree?);
-        if lacks == Lacks::Services
-            && let Some(rule) = self.unsupported_rule.get_or_init(find)
-        {
-            stderr_line(&format!(
-                "cfrun: warning: dsau on {} is too old for the rule at {rule}, and will refuse this policy",
-                host.name
-            ));
-            stderr_line(
-                "  hint: upgrade it, or move the rule to a file that is imported under the class dsau_services",
-            );
-        } else if let Ok(mut hosts) = self.unreported.lock() {
-            hosts.push((host.name.clone(), lacks));
-        }
-    }
-
-    fn warn(self) {
-        let hosts = self.unreported.into_inner().unwrap_or_default();
-        if let Some(tree) = self.tree
-            && !hosts.is_empty()
-        {
-            policy_check::warn_of_old_hosts(tree, &hosts);
-        }
-    }
-}
-
 fn rollout_failed(error: RolloutError) -> Fail {
     let fail = Fail::new(Exit::Failed, "rollout stopped").because(&error);
     match error {
@@ -469,7 +413,7 @@ fn rollout_failed(error: RolloutError) -> Fail {
             .hint("'cfagent --health' shows the state of a host; bring another one back, and repeat the command")
             .hint("to accept the outage, add --allow-stopped"),
         RolloutError::SilentInOrder(_) => {
-            fail.hint("no host was changed; repeat the command when it answers, or leave it out")
+            fail.hint("no host was changed; repeat the command when it can, or leave it out")
         }
         RolloutError::PausedAtStart(_) => {
             fail.hint("no host was changed; repeat the command after 'cfagent --resume' there, or leave it out")

@@ -70,11 +70,6 @@ pub fn failed(error: PushError) -> Fail {
             return Fail::new(Exit::Failed, format!("{error} (for {hosts})"))
                 .hint("nothing was pushed; encrypt it with 'age -R recipients'");
         }
-        PushError::TooOld(lack, hosts) => {
-            let hosts = folded_strings(hosts);
-            return Fail::new(Exit::Failed, format!("{error}: {hosts}"))
-                .hint(format!("{NOT_PUSHED}; upgrade dsau there, {}", lack.remedy));
-        }
         PushError::Download(error) => return fetching::failed(error).hint(NOT_PUSHED),
         PushError::SecretCommands(error) => return fetching::failed(error).hint(NOT_PUSHED),
         PushError::MissingSecret(missing) => {
@@ -266,12 +261,6 @@ impl Operator for Terminal<'_> {
     fn keeps_access(&mut self, dir: &Path, name: &str) -> bool {
         self.refusal = policy_check::check_access(self.paths, dir, Path::new(name)).err();
         self.refusal.is_none()
-    }
-
-    fn cluster_nodes(&self) -> Vec<String> {
-        dsau_cluster::here(self.paths)
-            .map(|cluster| cluster.members().to_vec())
-            .unwrap_or_default()
     }
 
     fn agrees(&mut self, doubt: &Doubt) -> bool {

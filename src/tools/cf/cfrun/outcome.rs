@@ -138,11 +138,15 @@ impl Outcome {
         self.unkept.sort_by_key(|(_, numbers)| numbers.first().copied());
     }
 
+    /// The number of hosts that have failed in this way.
+    pub fn count(&self, kind: FailureKind) -> usize {
+        self.kinds.get(&kind).copied().unwrap_or_default()
+    }
+
     /// `5 hosts: 3 done (1 changed), 1 failed, 1 unreachable`. `missing` counts named hosts that are not in the file.
     pub fn summary(&self, missing: usize) -> String {
-        let count = |kind| self.kinds.get(&kind).copied().unwrap_or_default();
-        let failed = count(FailureKind::Failed) + count(FailureKind::Unable) + missing;
-        let unreachable = count(FailureKind::Unreachable);
+        let failed = self.count(FailureKind::Failed) + self.count(FailureKind::Outdated) + missing;
+        let unreachable = self.count(FailureKind::Unreachable);
         let changed = match self.done_changed {
             0 => String::new(),
             changed => format!(" ({changed} changed)"),

@@ -123,7 +123,7 @@ impl<'a> Printer<'a> {
                 // shows every host, because a command may have printed something.
                 let may_have_changes = result.report.as_ref().is_none_or(|report| report.has_changed());
                 if self.form == Form::Changes || may_have_changes {
-                    self.preview.add(number, &result.lines, self.show_private);
+                    self.preview.add(number, &result.lines);
                 }
                 if self.form == Form::Changes && is_unchanged(result) {
                     self.preview.add_unchanged(number);
@@ -226,7 +226,7 @@ fn json_objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
         let event = serde_json::from_slice::<Value>(line).ok();
         let Some(Value::Object(event)) = event.filter(|event| event.get("event").is_some()) else {
             // This line is plain text. An agent that sends a report also has its messages in its events, so text becomes an event
-            // only for older agents.
+            // only if the agent has ended without one.
             if result.report.is_none() && !line.starts_with(ANNOUNCEMENT) {
                 let text = line.to_str_lossy();
                 all.push(json!({"host": host.name, "event": "message", "text": text}));
@@ -241,7 +241,7 @@ fn json_objects(host: &CfrunHost, result: &CallResult) -> Vec<Value> {
     let report = result.run();
     let outcome = match &result.failure {
         Some((FailureKind::Unreachable, _)) => "unreachable",
-        Some((FailureKind::Unable, _)) => "unable",
+        Some((FailureKind::Outdated, _)) => "outdated",
         Some((FailureKind::Failed, _)) => "failed",
         None if report.failed > 0 || !report.owed.is_empty() => "failed",
         None if result.pause().is_some() => "paused",

@@ -3,6 +3,7 @@
 //! Hosts are identified by their `number`, the index in the list of called hosts. A *rollout* is a push in batches, which reports its
 //! course as events.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::calls::{CallResult, FailureKind, Progress};
 use super::outcome::{Outcome, names};
 use super::output::Printer;
 use super::remote::job;
-use super::revisions::{self, Revisions};
+use super::revisions::Revisions;
 use crate::tools::cf::host_list::folded;
 use crate::tools::fan::output::progress::ProgressLine;
 use dsau_base::diag::{Exit, stderr_line};
@@ -40,8 +41,8 @@ pub struct Results<'a> {
     push: u64,
     /// The results for `--retry` that [`Results::flush`] has yet to write.
     unsaved: Attempts,
-    /// The hosts that a rollout has skipped and that are not announced yet.
-    skipped: Vec<usize>,
+    /// The hosts that a rollout has skipped and that are not announced yet, by the reason.
+    skipped: BTreeMap<&'static str, Vec<usize>>,
     /// A rollout has skipped hosts that did not answer. They get its revision with their next run, unless `has_withheld` is set.
     pub has_skipped: bool,
     /// The revision of each host before and after the push. `None` without staging, and in a dry run.
@@ -79,7 +80,7 @@ impl<'a> Results<'a> {
             archive: None,
             push,
             unsaved: Attempts::new(),
-            skipped: Vec::new(),
+            skipped: BTreeMap::new(),
             has_skipped: false,
             revisions: None,
             has_closing_line: false,
@@ -145,22 +146,19 @@ impl<'a> Results<'a> {
         match event {
             Event::Call(progress) => self.call(progress),
             Event::Skipped(number, result) => {
-                self.has_skipped = true;
-                self.skipped.push(number);
+                let is_outdated = matches!(result.failure, Some((FailureKind::Outdated, _)));
+                self.has_skipped |= !is_outdated;
+                let why = if is_outdated { "outdated" } else { "no answer" };
+                self.skipped.entry(why).or_default().push(number);
                 self.record(number, &result);
                 self.outcome.add(number, self.hosts[number], &result);
                 self.progress_line.done(number, false);
             }
-            Event::OldHosts(hosts) => {
-                let is_rollout = true;
-                revisions::warn_of_old_hosts(self.hosts, hosts, is_rollout);
-            }
             Event::Batch(batch_number, count, hosts) => {
                 self.flush();
-                let mut skipped = std::mem::take(&mut self.skipped);
-                if !skipped.is_empty() {
+                for (why, mut skipped) in std::mem::take(&mut self.skipped) {
                     skipped.sort_unstable();
-                    stderr_line(&format!("cfrun: skipping {}: no answer", names(self.hosts, &skipped)));
+                    stderr_line(&format!("cfrun: skipping {}: {why}", names(self.hosts, &skipped)));
                 }
                 stderr_line(&format!(
                     "cfrun: batch {batch_number} of {count}: {}",
@@ -354,6 +352,7 @@ impl<'a> Results<'a> {
         if (options.exit_status && !failed.is_empty())
             || (options.fail_paused && !pauses.is_empty())
             || self.has_withheld
+            || self.outcome.count(FailureKind::Outdated) > 0
         {
             Exit::Failed
         } else {

@@ -3,7 +3,6 @@
 //! A revision is a frozen copy of the site. A *generation* identifies the push that gave a revision to a host; a host reverts the
 //! changes of a generation that the master withdraws. Hosts are identified by their index in the list of called hosts.
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::calls::CallResult;
@@ -12,15 +11,10 @@ use dsau_agent::event::program_of;
 use dsau_base::diag::stderr_line;
 use dsau_base::hosts::CfrunHost;
 use dsau_master::Master;
-use dsau_master::fleet::{Archive, NewestReports};
 use dsau_master::push::Prepared;
 use dsau_master::rollout::Stopped;
 use dsau_policy::adoption::{ADOPT_PATHS, adoptable_file};
 use dsau_transfer::fsx::Revision;
-
-/// The line for hosts whose dsau is too old to revert a revision exactly.
-const OLD_HOST: &str =
-    "not undone: additions, commands and packages: this version of dsau only runs the previous policy";
 
 /// The files that a hint names.
 const MAX_ADOPTED: usize = 10;
@@ -35,26 +29,9 @@ pub struct Revisions<'a> {
     pub is_concise: bool,
     /// For each line about something that was not undone or is newly left behind: the hosts that have reported it.
     remains: BTreeMap<String, BTreeSet<usize>>,
-    /// The hosts that have answered with a dsau that cannot revert exactly.
-    old: BTreeSet<usize>,
     master: &'a Master,
     /// The name that each host gives in its report, which may differ from its name in `cfrun.hosts`.
     own_names: BTreeMap<usize, String>,
-}
-
-pub fn warn_of_old_hosts(hosts: &[&CfrunHost], old: &[usize], is_rollout: bool) {
-    if old.is_empty() {
-        return;
-    }
-    let what = if is_rollout {
-        "is an older version: it cannot prove that a revision works, and keeps"
-    } else {
-        "was an older version at its last report: that keeps"
-    };
-    stderr_line(&format!(
-        "cfrun: warning: dsau on {} {what} what a withdrawn revision added",
-        names(hosts, old)
-    ));
 }
 
 /// Turns a line such as `shellcommands /bin/sh` into one line for each of the `commands` of that program. Other lines stay.
@@ -83,39 +60,14 @@ impl<'a> Revisions<'a> {
             is_rollback,
             is_concise: false,
             remains: BTreeMap::new(),
-            old: BTreeSet::new(),
             master,
             own_names: BTreeMap::new(),
         }
     }
 
-    /// The hosts that get another revision although, by their last report, their dsau is too old to revert it exactly.
-    pub fn old_hosts(&self) -> Vec<usize> {
-        let newest = LazyCell::new(|| NewestReports::read(self.master).unwrap_or_default());
-        let archive = Archive::of_master(self.master);
-        let is_old = |host: &usize| {
-            let (before, after) = &self.moves[*host];
-            let name = &self.hosts[*host].name;
-            if before.id == after.id {
-                return false;
-            }
-
-            // An old dsau reports no generations. The report of the last push is tried first, because finding the newest report means
-            // reading those of all hosts.
-            let was_new_at_last_push = archive
-                .last_pushed(name)
-                .is_some_and(|report| report.generations.is_some());
-            !was_new_at_last_push && newest.of(name).is_some_and(|report| report.generations.is_none())
-        };
-        (0..self.hosts.len()).filter(is_old).collect()
-    }
-
     /// Notes what the result of a host says about things that were left behind or not undone.
     pub fn add(&mut self, number: usize, result: &CallResult) {
         let (before, after) = &self.moves[number];
-        if result.lacks_generations && before.id != after.id {
-            self.old.insert(number);
-        }
         if let Some(report) = &result.report {
             self.own_names.insert(number, report.host.clone());
             // A host that has gone back after a stopped rollout no longer has what the withdrawn revision had left behind.
@@ -183,13 +135,10 @@ impl<'a> Revisions<'a> {
         )
     }
 
-    /// One line for each thing that was not undone or is left behind. `has_withdrawn`: this call has withdrawn a revision.
-    fn remains_lines(&self, has_withdrawn: bool) -> Vec<String> {
-        let old_hosts_line = (has_withdrawn && !self.old.is_empty()).then_some((OLD_HOST, &self.old));
+    /// One line for each thing that was not undone or is left behind.
+    fn remains_lines(&self) -> Vec<String> {
         self.remains
             .iter()
-            .map(|(what, hosts)| (what.as_str(), hosts))
-            .chain(old_hosts_line)
             .map(|(what, hosts)| format!("{what} (on {})", names(self.hosts, &Vec::from_iter(hosts.clone()))))
             .collect()
     }
@@ -203,7 +152,7 @@ impl<'a> Revisions<'a> {
         for line in self.master.misnamed_hosts(reported) {
             stderr_line(&format!("cfrun: warning: {line}"));
         }
-        for line in self.remains_lines(self.is_rollback) {
+        for line in self.remains_lines() {
             stderr_line(&format!("cfrun: {line}"));
         }
         let files = self.adoptable_files();
@@ -260,8 +209,7 @@ impl<'a> Revisions<'a> {
                 format!("still on revision {number}, from an earlier push")
             });
         }
-        let has_withdrawn = true;
-        for line in self.remains_lines(has_withdrawn) {
+        for line in self.remains_lines() {
             stderr_line(&format!("  {line}"));
         }
 

@@ -204,7 +204,7 @@ fn hostile(features: u32, answer: Vec<u8>) -> (Host, u16, Host) {
             version: 1,
             features,
             time: 0,
-            program: "test".into(),
+            program: wire::program("test"),
         };
         welcome.encode(0, stream.buffer()).unwrap();
         Reply::Revision(None).encode(0, stream.buffer()).unwrap();
@@ -242,33 +242,33 @@ fn invalid_or_unrequested_packing_is_refused() {
     let long = [&good[..], &[0, 0, 0, 9, 0x89, 0, 0, 0, 1]].concat();
     let broken = "invalid value for a packed piece";
     let unknown = "unknown frame type 0x92";
-    let three = wire::FEATURES & !wire::PACKED;
+    let three = wire::REPORTS;
     for (control, features, answer, why) in [
-        (ON, wire::FEATURES, frame(&good, size, 0), text.trim()),
-        (ON, wire::FEATURES, good.clone(), text.trim()),
-        (ON, wire::FEATURES, frame(&good, size + 1, 0), broken),
-        (ON, wire::FEATURES, frame(&good, size - 1, 0), broken),
-        (ON, wire::FEATURES, frame(&good[..size - 1], size - 1, 0), broken),
-        (ON, wire::FEATURES, frame(&long, long.len(), 0), broken),
-        (ON, wire::FEATURES, frame(&twice, twice.len(), 0), broken),
-        (ON, wire::FEATURES, frame(&[], 0, 0), broken),
+        (ON, wire::PACKED, frame(&good, size, 0), text.trim()),
+        (ON, wire::PACKED, good.clone(), text.trim()),
+        (ON, wire::PACKED, frame(&good, size + 1, 0), broken),
+        (ON, wire::PACKED, frame(&good, size - 1, 0), broken),
+        (ON, wire::PACKED, frame(&good[..size - 1], size - 1, 0), broken),
+        (ON, wire::PACKED, frame(&long, long.len(), 0), broken),
+        (ON, wire::PACKED, frame(&twice, twice.len(), 0), broken),
+        (ON, wire::PACKED, frame(&[], 0, 0), broken),
         (
             ON,
-            wire::FEATURES,
+            wire::PACKED,
             frame(&good, 1 << 30, 0),
             "exceeds the limit of 131081",
         ),
-        (ON, wire::FEATURES, frame(&good, size, 1), "the ID of a packed frame"),
+        (ON, wire::PACKED, frame(&good, size, 1), "the ID of a packed frame"),
         (
             ON,
-            wire::FEATURES,
+            wire::PACKED,
             vec![0, 2, 0, 1, 0x92, 0, 0, 0, 0],
             "exceeds the limit of 131072",
         ),
         // Not requested, or not offered by the server.
-        (OFF, wire::FEATURES, frame(&good, size, 0), unknown),
+        (OFF, wire::PACKED, frame(&good, size, 0), unknown),
         (ON, three, frame(&good, size, 0), unknown),
-        (AUTO, wire::FEATURES, frame(&good, size, 0), unknown),
+        (AUTO, wire::PACKED, frame(&good, size, 0), unknown),
     ] {
         let (server, port, client) = hostile(features, answer.clone());
         let policy = format!(

@@ -42,7 +42,7 @@ pub(super) fn fetch(
     from: &Path,
     to: &Path,
 ) -> Result<(), SourceError> {
-    if run.query.phase != Phase::Update || !source.serves_values() {
+    if run.query.phase != Phase::Update {
         return Ok(());
     }
 
@@ -118,10 +118,6 @@ fn fetch_roles(
     source: &mut dyn Source,
     (from, to): (&Path, &Path),
 ) -> Result<(), SourceError> {
-    if !source.serves_roles() {
-        return Ok(());
-    }
-
     let roles = run
         .effects
         .files

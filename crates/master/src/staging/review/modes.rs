@@ -4,7 +4,7 @@
 //! was closed and no longer is. It is *ruled* if it is not closed, but a rule of the policy keeps it private on the hosts.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 
 use bstr::{BString, ByteSlice};
@@ -31,9 +31,6 @@ struct PrivateFile {
     /// The file was never private on the master. A change of its rule may open it, but a rename must not.
     #[serde(default)]
     is_only_ruled: bool,
-    /// Agents before 0.4.0 skip its rule.
-    #[serde(default)]
-    needs_values: bool,
 }
 
 impl PrivateFiles {
@@ -46,22 +43,18 @@ impl PrivateFiles {
 
     /// Records the private files of a tree that is about to be pushed. Call it after [`Review::opened`].
     ///
-    /// `ruled` comes from the check of the site: the ruled files, each with `true` if an agent without values would
-    /// leave it readable. It is `None` if the site was not checked.
+    /// `ruled` comes from the check of the site: the ruled files. It is `None` if the site was not checked.
     pub fn remember(
         master: &Master,
         tree: &TreeState,
         review: &Review,
-        ruled: Option<BTreeMap<BString, bool>>,
+        ruled: Option<BTreeSet<BString>>,
     ) -> io::Result<()> {
         let old = PrivateFiles::read(master)?;
         let mut new = old.clone();
         // A check of the site says anew which files are ruled, so forget what the earlier checks have said.
         if ruled.is_some() {
             new.0.retain(|_, file| !file.is_only_ruled);
-            for file in new.0.values_mut() {
-                file.needs_values = false;
-            }
         }
 
         let ruled = ruled.unwrap_or_default();
@@ -70,7 +63,7 @@ impl PrivateFiles {
         let is_closed_directory =
             |object: &TreeObject| object.kind == ObjectKind::Dir && object.mode & WORLD_SEARCH == 0;
         let mut restricted: HashSet<_> = ruled
-            .keys()
+            .iter()
             .chain(&review.private_by_rule)
             .map(|path| key_of(path))
             .collect();
@@ -96,12 +89,11 @@ impl PrivateFiles {
             let was_closed_before_rule = review.private_by_rule.contains(&path) && !review.only_ruled.contains(&path);
             let is_or_was_closed = !is_readable_on_master || was_closed_before_rule;
             // Record such a file, and any other that is ruled. Forget one that is being pushed as readable with consent.
-            if is_or_was_closed || ruled.contains_key(&path) {
+            if is_or_was_closed || ruled.contains(&path) {
                 let file = PrivateFile {
                     digest: digest.into(),
                     is_readable_on_master,
                     is_only_ruled: !is_or_was_closed,
-                    needs_values: ruled.get(&path) == Some(&true),
                 };
                 new.0.insert(key, file);
             } else if review.warnings.contains(&Warning::Readable(path)) {
@@ -124,14 +116,6 @@ impl PrivateFiles {
                 }
             }
         })
-    }
-
-    /// The files whose rule agents before 0.4.0 skip.
-    pub fn needing_values(&self) -> impl Iterator<Item = BString> {
-        self.0
-            .iter()
-            .filter(|(_, file)| file.needs_values)
-            .map(|(key, _)| path_of(key))
     }
 
     pub(super) fn has(&self, path: &[u8]) -> bool {

@@ -88,7 +88,7 @@ impl Fleet {
         let can_open = |address: IpAddr| {
             let assignment = catalog.assign(Client::Remote(address, "key")).unwrap().unwrap();
             catalog
-                .view(&assignment, false)
+                .view(&assignment)
                 .unwrap()
                 .open(GOLDEN.into(), path.into())
                 .is_ok()
@@ -160,7 +160,7 @@ fn values_are_listed_for_their_readers() {
         let mut by_key = BTreeMap::new();
         for address in HOSTS.iter().map(|host| host.2).chain(["192.0.2.9"]) {
             let assignment = catalog.assign(Client::Remote(address.parse().unwrap(), "key"));
-            let view = catalog.view(&assignment.unwrap().unwrap(), false).unwrap();
+            let view = catalog.view(&assignment.unwrap().unwrap()).unwrap();
             let paths = |root: &str| {
                 view.list(root.into(), &select)
                     .unwrap()

@@ -39,9 +39,7 @@ pub(super) fn join_events(lines: Vec<BString>) -> Vec<BString> {
 }
 
 /// The changes in the output of one agent. `is_real`: the run was not a dry run.
-///
-/// Older agents do not mark private content, so their diff of a path is hidden if `is_private` holds for it.
-pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str) -> bool) -> Vec<Block> {
+pub(super) fn blocks(lines: &[BString], is_real: bool) -> Vec<Block> {
     let mut reader = Reader {
         is_real,
         ..Reader::default()
@@ -83,7 +81,7 @@ pub(super) fn blocks(lines: &[BString], is_real: bool, is_private: &dyn Fn(&str)
     for (path, lines) in unclaimed {
         blocks.push(Block {
             title: format!("{path}: content updated"),
-            lines: if is_private(&path) { vec![HIDDEN.into()] } else { lines },
+            lines,
         });
     }
 

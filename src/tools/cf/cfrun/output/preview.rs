@@ -2,18 +2,15 @@
 //!
 //! Hosts are identified by their `number`, the index in the list of called hosts.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use bstr::{BString, ByteSlice};
+use bstr::BString;
 
 use super::changes::{self, Block};
 use super::diff_line;
 use crate::tools::cf::cfrun::outcome::names;
 use crate::tools::fan::output::options::with_mark;
 use dsau_base::hosts::CfrunHost;
-use dsau_base::sys::Paths;
-use dsau_transfer::fsx::{Kind, Local, Select, Source};
 
 /// Replaces the name of the host in a change, so that changes which differ only in that name are printed as one.
 const HOST_MARK: &str = "<host>";
@@ -47,8 +44,6 @@ pub(super) struct Preview {
     unchanged: Vec<usize>,
     /// The changes were made, and not only previewed.
     is_real: bool,
-    /// The result of [`private_names`], once it is needed.
-    private_names: OnceCell<HashSet<BString>>,
 }
 
 fn insert(changes: &mut HashMap<Block, Seen>, block: Block, numbers: &[usize], position: usize) {
@@ -66,19 +61,8 @@ impl Preview {
     }
 
     /// Takes the output of a host's agent.
-    pub fn add(&mut self, number: usize, lines: &[BString], show_private: bool) {
-        let is_private = |path: &str| {
-            let name = path.rsplit('/').next().unwrap_or(path);
-            !show_private
-                && self
-                    .private_names
-                    .get_or_init(private_names)
-                    .contains(name.as_bytes().as_bstr())
-        };
-        for (position, mut block) in changes::blocks(lines, self.is_real, &is_private)
-            .into_iter()
-            .enumerate()
-        {
+    pub fn add(&mut self, number: usize, lines: &[BString]) {
+        for (position, mut block) in changes::blocks(lines, self.is_real).into_iter().enumerate() {
             if !self.changes.contains_key(&block) {
                 self.size += block.lines.iter().map(|line| line.len()).sum::<usize>();
                 if self.size > MAX_HELD {
@@ -243,23 +227,6 @@ fn by_turn(mut all: Vec<(Block, Seen)>) -> Vec<Vec<(Block, Seen)>> {
     turns
 }
 
-/// The names of the master's golden files that not everybody may read.
-fn private_names() -> HashSet<BString> {
-    let select = Select {
-        recurse: u32::MAX,
-        ignore: vec![".git".into(), "inputs".into()],
-        ..Select::default()
-    };
-    let entries = Local::new(false).manifest(&Paths::from_env().master().join("."), &select);
-    entries
-        .iter()
-        .flatten()
-        .filter(|entry| entry.kind == Kind::File && entry.mode & 0o004 == 0)
-        .filter_map(|entry| entry.path.rsplit_str("/").next())
-        .map(|name| name.trim_suffix(b".cftemplate").into())
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -276,10 +243,9 @@ mod tests {
         let lines: String = (1..=count).map(|number| format!("c{number}.x.y\n")).collect();
         let list = CfrunHosts::parse("f".as_ref(), lines.as_bytes(), &mut |_, _| unreachable!()).unwrap();
         let mut preview = Preview::default();
-        preview.private_names.set(["site.key".into()].into()).unwrap();
         (0..count)
             .rev()
-            .for_each(|number| preview.add(number, &output(number + 1), false));
+            .for_each(|number| preview.add(number, &output(number + 1)));
         String::from_utf8(preview.text(&list.hosts.iter().collect::<Vec<_>>())).unwrap()
     }
 
@@ -294,7 +260,7 @@ mod tests {
             ("+b", "+b"),
             ("+a", "+a"),
         ] {
-            preview.add(0, &change("/f", &format!("@@ -0,0 +1 @@\n{line}")), true);
+            preview.add(0, &change("/f", &format!("@@ -0,0 +1 @@\n{line}")));
             let text = String::from_utf8(preview.text(&[&list.hosts[0]])).unwrap();
             assert!(text.starts_with("c1.x.y changed:\n  /f: content updated\n"), "{text}");
             assert!(text.ends_with(&format!("    {expected}\n")), "{text}");
@@ -337,19 +303,6 @@ c7.x.y would change:
     +c7
 ";
         assert_eq!(text, expected);
-    }
-
-    #[test]
-    fn older_agent_is_shown_without_private_content() {
-        let text = preview(2, |number| {
-            let lines = format!(
-                "cfengine:c{number}: Need to edit file /a\n--- /a\n+++ /a (new)\n+new\n--- /site.key\n+++ /site.key (new)\n+secret\n{}",
-                json!({"event": "promise", "phase": "main", "action": "editfiles", "outcome": "repaired"})
-            );
-            lines.lines().map(BString::from).collect()
-        });
-        let expected = "c[1-2] would change:\n  Need to edit file /a\n  /a: content updated\n    +new\n  /site.key: content updated\n";
-        assert_eq!(text, format!("{expected}    {}\n", changes::HIDDEN));
     }
 
     #[test]

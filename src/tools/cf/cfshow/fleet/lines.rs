@@ -31,7 +31,7 @@ fn failure(note: &PromiseNote) -> String {
     }
 }
 
-/// Hosts by state, each cause once, the revisions if they differ, an unfinished rollout, and the last changes.
+/// Hosts by state, each cause once, the versions of dsau, the revisions if they differ, an unfinished rollout, and the last changes.
 pub(super) fn summary(overview: &Overview) -> Vec<String> {
     let hosts = &overview.hosts;
     let now = overview.now;
@@ -51,6 +51,9 @@ pub(super) fn summary(overview: &Overview) -> Vec<String> {
         }
     }
 
+    for (version, hosts) in overview.versions() {
+        lines.push(format!("dsau {version}: {}", folded(&hosts)));
+    }
     let revisions = overview.revisions();
     for (number, hosts) in &revisions {
         lines.push(format!("revision {number}: {}", folded(hosts)));

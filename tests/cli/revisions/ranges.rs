@@ -1,6 +1,5 @@
-//! Ranges in groups and `when=` on the master: who is served what, and which pushes old agents stop.
+//! Ranges in groups on the master: who is served what.
 
-use dsau::master::fleet::{Archive, RunReport};
 use dsau::state::Store;
 use predicates::prelude::PredicateBooleanExt;
 use serde_json::Value;
@@ -90,63 +89,4 @@ fn revision_of_an_older_version_gains_no_readers() {
     assert_eq!(readers(&site), [true, true]);
     site.cfrun(&["--rollback"]).success();
     assert_eq!(readers(&site), [true, false]);
-}
-
-#[test]
-fn old_agent_gets_no_form_that_it_would_misread() {
-    let site = site();
-    let push = |rules: &str| {
-        let report = RunReport {
-            version: "0.7.0".into(),
-            knows_roles: true,
-            knows_derived_values: true,
-            ..RunReport::default()
-        };
-        Archive::of_master(&site.master())
-            .file_pushed("127.0.0.3", report)
-            .unwrap();
-        push(&site, rules)
-    };
-    let is_refused = |rules: &str| {
-        push(rules)
-            .code(1)
-            .stderr(contains("too old").and(contains(": 127.0.0.3\n")))
-    };
-    for rules in [
-        "directories: /x when=on",
-        "shellcommands: \"true x\"",
-        "shellcommands: \"/bin/chown a:b /x\"",
-        "services: x health=\"true x\"",
-        "control: x = ( ExecResult(uname) )",
-    ] {
-        is_refused(rules);
-        site.write("inputs/cf.new", rules);
-        push("import: dsau_when:: cf.new").success();
-        fs::remove_file(site.path("inputs/cf.new")).unwrap();
-    }
-
-    is_refused("classes: app = ( web[1-2] )");
-    is_refused("classes: rack1 = ( web1 ) rack2 = ( web2 ) app = ( rack[1-2] )");
-    is_refused("classes: shop = ( web[1-2].$(domain) ) directories: shop:: /x");
-    push("classes: app = ( web[0-1] web2 )").success();
-    site.write("master_files/all/x.cftemplate", "{{upper host}}");
-    is_refused("");
-}
-
-/// An old cfservd or csync_mon drops the fields that it does not know from the reports that it files.
-#[test]
-fn new_agent_is_recognized_in_a_report_that_an_old_master_has_filed() {
-    let site = site();
-    let rules = "classes: app = ( web[1-2] ) directories: /x when=on";
-    site.write("roles/app/role.toml", "version = '1'\nadopt = ['/etc/app']");
-    for (version, status) in [("0.7.0", 1), ("0.8.0", 0), ("0.10.1", 0)] {
-        let report = RunReport {
-            version: version.into(),
-            ..RunReport::default()
-        };
-        Archive::of_master(&site.master())
-            .file_pushed("127.0.0.3", report)
-            .unwrap();
-        push(&site, rules).code(status);
-    }
 }
