@@ -101,10 +101,11 @@ impl StoredSite {
         fn add(top: &Path, dir: &Path, files: &mut BTreeMap<PathBuf, String>) {
             for entry in fs::read_dir(dir).into_iter().flatten().map(Result::unwrap) {
                 let name = entry.file_name().into_string().unwrap();
+                let is_temporary = name.starts_with(".dsau-") || (name.starts_with('.') && name.ends_with(".new"));
                 let kind = entry.file_type().unwrap();
                 if kind.is_dir() {
                     add(top, &entry.path(), files);
-                } else if kind.is_file() && !name.ends_with("lock") && !name.starts_with(".dsau-") {
+                } else if kind.is_file() && !name.ends_with("lock") && !is_temporary {
                     let text = String::from_utf8_lossy_owned(fs::read(entry.path()).unwrap());
                     files.insert(entry.path().strip_prefix(top).unwrap().into(), text);
                 }
