@@ -23,5 +23,5 @@ mod policy_templates;
 mod revisions;
 mod site_check;
 mod start_scripts;
-mod text_forms;
 mod stored;
+mod text_forms;

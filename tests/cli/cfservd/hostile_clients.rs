@@ -148,7 +148,7 @@ fn lists(requests: &[Request]) -> Vec<(String, Vec<u8>, usize)> {
                 bytes.extend(fetch.frame(9));
             }
             bytes.extend(bad.bytes);
-            all.push((format!("after the greeting: {}", bad.what), bytes, 1));
+            all.push((format!("after the greeting: {}", bad.what), bytes, 2));
         }
     }
     for first in [manifest, fetch, want, exec, cut, ranges] {
@@ -165,7 +165,7 @@ fn lists(requests: &[Request]) -> Vec<(String, Vec<u8>, usize)> {
         ("RANGES in a FETCH", vec![fetch.frame(2), ranges.frame(2)]),
         ("a greeting in a FETCH", vec![fetch.frame(2), hello.frame(2)]),
     ] {
-        all.push((what.to_string(), [hello.frame(1), frames.concat()].concat(), 1));
+        all.push((what.to_string(), [hello.frame(1), frames.concat()].concat(), 2));
     }
     all
 }

@@ -38,8 +38,7 @@ impl Called {
     /// In the environment: whether the caller belongs to a push. Every caller sets it, so it is never inherited.
     pub const PUSHED: &str = "DSAU_CALLER_PUSHED";
     pub const RUN: &str = "DSAU_CALLER_RUN";
-    /// The exit status of a method that has answered, but has not recorded all its changes. The answer cannot say so: it may go to
-    /// an older host, which rejects unknown fields.
+    /// The exit status of a method that has answered, but has not recorded all its changes.
     pub const UNRECORDED: u8 = 4;
 
     pub(crate) fn open(paths: &Paths, digest: &[u8], now: i64) -> Result<Called, String> {

@@ -34,7 +34,6 @@ mod values;
 pub use examined::{Examined, MAX_TYPICAL_OUTPUT, is_typical};
 pub use golden::GoldenTemplate;
 pub use mistakes::{Mistake, is_helper, mistakes_in_text};
-pub use texts::{NEWER_HELPERS, uses_newer_helper};
 pub use typed::{Data, UNKNOWN_TEXT, decimal, is_true};
 pub use usage::{Access, Comparison, Operand, Step, Usage};
 pub use values::{Values, parse_json};

@@ -1,5 +1,5 @@
-//! One message when hosts become failing or silent, when they have a new failure, when they recover, and when a pause without an
-//! end has lasted a day. The same message tells of logs that no longer arrive, and of a degraded cluster.
+//! One message when hosts become failing, silent or outdated, when they have a new failure, when they recover, and when a pause
+//! without an end has lasted a day. The same message tells of logs that no longer arrive, and of a degraded cluster.
 
 mod outages;
 
@@ -26,7 +26,7 @@ const LONG_PAUSE: i64 = 24 * 3600;
 /// Causes that one message lists.
 const MAX_CAUSES: usize = 50;
 
-/// The hosts that the last message reported as failing or silent.
+/// The hosts that the last message reported as failing, silent or outdated.
 type Reported = BTreeMap<String, HostState>;
 
 /// The failures that a failing host had at the last check.
@@ -106,7 +106,7 @@ pub struct Alert {
 }
 
 fn is_alarming(state: HostState) -> bool {
-    matches!(state, HostState::Failing | HostState::Silent)
+    matches!(state, HostState::Failing | HostState::Silent | HostState::Outdated)
 }
 
 /// Calls `deliver` if there is news since the last delivery that succeeded. Two callers take turns, so that only one delivers. The outer
@@ -248,6 +248,7 @@ fn compose(
         (count(HostState::Failing), "failing"),
         (worse.len(), "with new failures"),
         (count(HostState::Silent), "silent"),
+        (count(HostState::Outdated), "outdated"),
         (
             BTreeSet::from_iter(pauses.values().map(|(host, _)| host)).len(),
             "paused for more than a day",

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn older_client_is_judged_by_policy_and_times() {
+    fn report_without_sources_is_judged_by_policy_and_times() {
         let dir = tree();
         let with = |content: &str| RunReport {
             files: [("cf.main".to_string(), file_digest(content.as_bytes()))].into(),

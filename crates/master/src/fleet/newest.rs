@@ -95,7 +95,7 @@ pub(super) fn last_run<'a>(records: &[&'a StoredReport], now: i64) -> Option<&'a
         .iter()
         .max_by_key(|stored| (!is_superseded(stored), stored.position(now)))?;
 
-    // A pushed run is in two records. That of cfservd is preferred, because it knows the revision of an older client.
+    // A pushed run is in two records. That of cfservd is preferred, because it has the address.
     let is_from_cfservd = |stored: &StoredReport| !stored.address.is_empty();
     records
         .iter()

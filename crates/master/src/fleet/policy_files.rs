@@ -11,10 +11,6 @@ pub(super) trait PolicyTree {
     fn tops(&self) -> &[PathBuf];
     /// `None` if there is no such file.
     fn digest(&self, path: &Path) -> Option<String>;
-    /// Whether a file with this last component and this content is anywhere in the tree.
-    fn has_anywhere(&self, _name: &Path, _digest: &str) -> bool {
-        false
-    }
 }
 
 /// The first policy file of a report that the tree has with another content. Files that the tree lacks do not count, nor do those
@@ -22,13 +18,9 @@ pub(super) trait PolicyTree {
 pub(super) fn stale_file(tree: &dyn PolicyTree, report: &RunReport) -> Option<String> {
     let is_stale = |(name, digest): &(&String, &String)| {
         let name = Path::new(name);
-        let is_from_elsewhere = || match &report.policy_copies {
-            Some(copies) => has_other_source(tree, copies, name, digest),
-            // Version 0.3 does not name its sources.
-            None => tree.has_anywhere(name, digest),
-        };
+        let copies = report.policy_copies.as_deref().unwrap_or_default();
         let expected = tree.digest(&Path::new("inputs").join(name));
-        expected.is_some_and(|expected| expected != **digest) && !is_from_elsewhere()
+        expected.is_some_and(|expected| expected != **digest) && !has_other_source(tree, copies, name, digest)
     };
     // The list of hosts is served from the working tree, whatever the revision has. So it is not compared.
     report

@@ -126,12 +126,6 @@ impl PolicyTree for Frozen<'_> {
         }
         None
     }
-
-    fn has_anywhere(&self, name: &Path, digest: &str) -> bool {
-        self.state.objects.iter().any(|(key, object)| {
-            object.digest.get(..DIGEST_LENGTH) == Some(digest) && Path::new(key).file_name() == name.file_name()
-        })
-    }
 }
 
 /// Removes `.` and `..` from a path. Returns `None` if the path leaves the tree.

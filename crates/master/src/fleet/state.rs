@@ -183,7 +183,9 @@ impl Evidence<'_> {
             return Ok(Some(clean(why)));
         }
         if report.unapplied {
-            return Ok(Some("DryRun in its policy keeps it from making changes".into()));
+            return Ok(Some(
+                "it has only previewed its changes, as with DryRun in its policy".into(),
+            ));
         }
         match self.wanted {
             TargetState::Revision(wanted) => self

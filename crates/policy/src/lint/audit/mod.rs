@@ -28,7 +28,7 @@ use crate::{Finding, Outline, Pos, Program, Rule};
 use catalog::{ELEMENT, Key, Missing, resolve, resolve_in_role};
 pub use conditions::undeclared;
 use dsau_base::hosts::HostName;
-use dsau_base::template::{Access, NEWER_HELPERS, Operand, Step, Usage, is_helper};
+use dsau_base::template::{Access, Operand, Step, Usage, is_helper};
 use dsau_base::text::DiagnosticKind;
 use dsau_base::text::{did_you_mean, is_typo};
 pub use unused::Changes;
@@ -295,8 +295,26 @@ impl<'l> Audit<'l> {
         self.missing.borrow_mut().extend(names);
 
         // These are helpers, but also common names of optional fields.
-        let is_common =
-            ["default", "json", "min", "max", "add", "sub", "floor"].contains(&word) || NEWER_HELPERS.contains(&word);
+        let is_common = [
+            "add",
+            "base64",
+            "ceil",
+            "contains",
+            "default",
+            "floor",
+            "json",
+            "lower",
+            "max",
+            "min",
+            "mod",
+            "replace",
+            "round",
+            "sub",
+            "trim",
+            "upper",
+            "url_encode",
+        ]
+        .contains(&word);
         if is_helper(word) && !is_common {
             let message = format!("the helper '{word}' is taken for the name of a value");
             return Some(Finding::warning("helper-arguments", pos, message, None));
