@@ -110,7 +110,7 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
             format!(
                 "{:<14} {}",
                 tool.name,
-                tool.command().get_about().map(ToString::to_string).unwrap_or_default()
+                tool.command().get_about().map_or_default(ToString::to_string)
             )
         };
         let _ = out.line(text);

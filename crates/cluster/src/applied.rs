@@ -158,7 +158,7 @@ impl Applied {
     /// have passwords of fencing devices.
     pub fn write(&self, path: &Path) -> Result<(), AppliedError> {
         let replace = || {
-            let name = path.file_name().map(OsStr::as_bytes).unwrap_or_default().into();
+            let name = path.file_name().map_or_default(OsStr::as_bytes).into();
             let dir = Dir::open(path.parent().unwrap_or(Path::new("/")))?;
             let wanted = FileAttributes {
                 mode: 0o600,

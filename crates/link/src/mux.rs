@@ -119,7 +119,7 @@ pub(crate) async fn read_line(from: &mut (impl AsyncRead + Unpin)) -> io::Result
     let mut line = Vec::new();
     while line.len() <= MAX_LINE {
         match from.read_u8().await? {
-            b'\n' => return Ok(String::from_utf8_lossy(&line).into_owned()),
+            b'\n' => return Ok(String::from_utf8_lossy_owned(line)),
             byte => line.push(byte),
         }
     }

@@ -98,7 +98,7 @@ impl CallResult {
                 None if self.run().failed == 0 => AttemptResult::Done,
                 _ => AttemptResult::Failed,
             },
-            reason: self.failure.as_ref().map(|(_, text)| text.clone()).unwrap_or_default(),
+            reason: self.failure.as_ref().map_or_default(|(_, text)| text.clone()),
             push,
             sequence: 0,
         }

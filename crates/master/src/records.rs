@@ -144,9 +144,7 @@ impl Master {
 
     /// The tree of a revision, or an empty one if it cannot be read. The history is locked only during this call.
     pub(crate) fn tree_or_empty(&self, revision: u64) -> TreeState {
-        self.push_log()
-            .map(|log| log.tree_or_empty(revision))
-            .unwrap_or_default()
+        self.push_log().map_or_default(|log| log.tree_or_empty(revision))
     }
 
     /// Opens the history. Fails for the records of a later release.

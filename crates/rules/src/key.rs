@@ -84,9 +84,7 @@ impl Key {
     /// Whether the option `expiry-time` has passed.
     pub fn has_expired(&self, now: &ZonedDateTime) -> bool {
         split_options(self.parts().0).iter().any(|option| {
-            let time = option
-                .strip_prefix(b"expiry-time=\"")
-                .and_then(|time| time.strip_suffix(b"\""));
+            let time = option.strip_circumfix(b"expiry-time=\"", b"\"");
             time.and_then(|time| expiry(time, now.time_zone().clone()))
                 .is_some_and(|time| time < *now)
         })
@@ -178,7 +176,7 @@ fn is_option(option: &[u8]) -> bool {
 
 /// The text between double quotes. `None` if they are missing, or if a quote inside has no backslash.
 fn unquoted(text: &[u8]) -> Option<&[u8]> {
-    let inner = text.strip_prefix(b"\"")?.strip_suffix(b"\"")?;
+    let inner = text.strip_circumfix(b"\"", b"\"")?;
     let has_bare_quote = inner.replace("\\\"", "").contains(&b'"');
     if has_bare_quote { None } else { Some(inner) }
 }

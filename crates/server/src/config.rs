@@ -132,7 +132,7 @@ impl Config {
             dynamic: read.hosts("DynamicAddresses", ListKind::Grants),
             max_connections: read.number("MaxConnections", 10),
             users: read.words("AllowUsers"),
-            command: read.text("cfrunCommand").map(|text| split(&text)).unwrap_or_default(),
+            command: read.text("cfrunCommand").map_or_default(|text| split(&text)),
             log_all: read.switch("LogAllConnections", false),
             last_seen: read.switch("LastSeen", true),
             bind: read.address("BindToInterface"),

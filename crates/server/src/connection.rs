@@ -371,7 +371,7 @@ impl<'a> Connection<'a> {
             return ::log::warn!("{}: sent an invalid report", self.client);
         };
 
-        let name = self.peer.names.first().map(String::as_str).unwrap_or_default();
+        let name = self.peer.names.first().map_or_default(String::as_str);
         let archive = Archive::of_node(&Paths::from_env());
         let address = self.peer.address.to_string();
         if let Err(error) = archive.file(&self.key.spki(), &address, name, report, now) {

@@ -96,7 +96,7 @@ impl Server {
         Ok(Server {
             context,
             links: OnceLock::new(),
-            limiter: acceptor.as_ref().map(Acceptor::limiter).unwrap_or_default(),
+            limiter: acceptor.as_ref().map_or_default(Acceptor::limiter),
             frontend: Frontend::InProcess(acceptor, serve),
         })
     }

@@ -26,8 +26,7 @@ impl<'r> Command<'r> {
         let attribute = |name| {
             rule.attrs
                 .get(name)
-                .map(|attr| context.expand(attr.value.as_bstr()))
-                .unwrap_or_default()
+                .map_or_default(|attr| context.expand(attr.value.as_bstr()))
         };
         let line = context.expand(rule.promiser.as_bstr());
         let test = attribute("unless");

@@ -56,8 +56,7 @@ impl Host<'_> {
     /// The files of the host, each with its destination. `wanted` selects them by their paths in the site.
     pub(super) fn installed(&self, wanted: &dyn Fn(&BStr) -> bool, templates: Templates) -> Vec<(PathBuf, Installed)> {
         self.prepare()
-            .map(|prepared| self.installed_with(&prepared, wanted, templates))
-            .unwrap_or_default()
+            .map_or_default(|prepared| self.installed_with(&prepared, wanted, templates))
     }
 
     /// The files that the host gets for certain, if it has the values of these classes.

@@ -59,7 +59,7 @@ impl Host<'_> {
                 Section::Directories => rule.changed_path(),
                 _ => rule.written_path(),
             };
-            let paths = written.map(|text| prepared.context.iterate(text)).unwrap_or_default();
+            let paths = written.map_or_default(|text| prepared.context.iterate(text));
             if let Some(path) = paths.iter().find(|path| path.as_path().starts_with(link)) {
                 let message = format!(
                     "{path} is in the built release {}, so each new release starts without this change",

@@ -290,9 +290,7 @@ impl Tree {
             }
         };
 
-        let class = ValueFile::of(name)
-            .map(|file| file.class().to_string())
-            .unwrap_or_default();
+        let class = ValueFile::of(name).map_or_default(|file| file.class().to_string());
         self.note_formulas(path, &layer);
         self.add_layer(class, layer);
     }

@@ -401,7 +401,7 @@ fn output_dir(option: Option<&PathBuf>, list: &CfrunHosts) -> Result<Option<Path
 /// Checks `access=` of the hosts file.
 fn check_permission(list: &CfrunHosts) -> Result<(), Fail> {
     let user = nix::unistd::User::from_uid(nix::unistd::getuid()).ok().flatten();
-    let name = user.map(|user| user.name).unwrap_or_default();
+    let name = user.map_or_default(|user| user.name);
     if list.access.is_empty() || list.access.contains(&name) {
         return Ok(());
     }

@@ -93,7 +93,7 @@ impl UndoHistory {
 
     /// Resolves a run number or `last`.
     fn number(&self, argument: &str) -> Result<u32, Fail> {
-        let runs = self.store()?.map_or(Vec::new(), |(_, runs)| runs);
+        let runs = self.store()?.map_or_default(|(_, runs)| runs);
         let number = match argument {
             "last" => runs.last().copied(),
             number => number.parse().ok().filter(|number| runs.contains(number)),

@@ -207,7 +207,7 @@ impl Site {
 
     /// As [`Site::connect`], but without checking which cluster the nodes are in.
     fn connect_any(&self, names: &[&str]) -> (ClusterNodes, Vec<MemberError>) {
-        let addresses = |name: &str| self.cluster.node(name).map(Node::ips).unwrap_or_default();
+        let addresses = |name: &str| self.cluster.node(name).map_or_default(Node::ips);
         let targets = names.iter().map(|name| (*name, addresses(name)));
         let (members, failed) = connect(targets, &self.here, &root_ssh(), &self.paths);
         let nodes = ClusterNodes {

@@ -321,7 +321,7 @@ fn numbers(texts: &[String], source: &mut SystemSources) -> Result<HostSet, Fail
         let text = match text.as_str() {
             "-" => {
                 let bytes = source.stdin().map_err(|e| unusable_list(None, &e))?;
-                let text = String::from_utf8_lossy(&bytes).into_owned();
+                let text = String::from_utf8_lossy_owned(bytes);
                 text.split_whitespace()
                     .map(|word| format!("[{word}]"))
                     .collect::<Vec<_>>()

@@ -2,12 +2,10 @@
 
 use predicates::prelude::PredicateBooleanExt;
 
-use super::downloads::{pin, publish};
 use super::*;
 
 const POLICY: &str =
     "classes: web = ( IPRange(127.0.0.2) ) copy: /cfengine_master/master_files dest=/ classdirs=true server=m\n";
-const SHOP: &str = "master_files/web/opt/shop";
 
 #[test]
 fn check_judges_the_rule() {

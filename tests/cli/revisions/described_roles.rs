@@ -1,7 +1,5 @@
 //! Roles with a `role.toml`, from the push to the disks of real agents.
 
-use dsau::master::fleet::{Archive, RunReport};
-use dsau::wire;
 use predicates::prelude::PredicateBooleanExt;
 
 use super::agents::CONTROL;

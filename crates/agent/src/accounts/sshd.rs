@@ -119,7 +119,7 @@ impl Sshd {
         } else {
             Vec::new()
         };
-        let options = daemons.first().map(|daemon| daemon.options.clone()).unwrap_or_default();
+        let options = daemons.first().map_or_default(|daemon| daemon.options.clone());
         let file = daemons.first().and_then(sshd_daemon::Daemon::config_file);
         let config = Config::read(paths, &file.unwrap_or(CONFIG.as_bytes()).into());
         Sshd {

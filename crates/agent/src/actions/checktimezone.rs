@@ -23,8 +23,7 @@ fn work(run: &mut Run<'_>, _: &mut dyn Promises) {
         .iter()
         .rev()
         .find_map(|(_, pos)| pos.as_ref())
-        .map(|pos| format!("{}:{}: ", pos.file, pos.line))
-        .unwrap_or_default();
+        .map_or_default(|pos| format!("{}:{}: ", pos.file, pos.line));
     if wanted.is_empty() {
         run.effects
             .report

@@ -90,10 +90,7 @@ fn desired(run: &mut Run<'_>, job: &Job, path: &Path) -> Result<DesiredPerms, Ba
     rule.attrs.0.retain(|attr| attr.name != "owner");
     without_owner.rule = rule.into();
     let mut desired = run.desired_perms(&without_owner)?;
-    let last: BString = path
-        .file_name()
-        .map(|name| name.as_encoded_bytes().into())
-        .unwrap_or_default();
+    let last: BString = path.file_name().map_or_default(|name| name.as_encoded_bytes().into());
     desired.owners = owner::list(last.as_bstr(), owner::uid).map_err(BadAttr)?;
     Ok(desired)
 }

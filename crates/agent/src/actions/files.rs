@@ -526,7 +526,7 @@ fn check_entry(
 }
 
 fn is_selected(check: &FileCheck<'_>, path: &Path) -> bool {
-    let name: BString = path.file_name().map(|name| name.as_bytes().into()).unwrap_or_default();
+    let name: BString = path.file_name().map_or_default(|name| name.as_bytes().into());
     (check.include.is_empty() || any_matches(&check.include, name.as_bstr()))
         && !any_matches(&check.exclude, name.as_bstr())
 }

@@ -235,9 +235,7 @@ impl Plan {
                 ..Sequel::default()
             }),
             loads_of_next: Loads::of(paths, &self.taken_over, &effects, &changes),
-            renewal: ledger
-                .map(|ledger| Renewal::of(&changes, &effects, ledger, built_at))
-                .unwrap_or_default(),
+            renewal: ledger.map_or_default(|ledger| Renewal::of(&changes, &effects, ledger, built_at)),
             files: Files::plan(changes, self.later_edits, &restored_above),
             is_partial: parameters.only.is_some(),
             effects,

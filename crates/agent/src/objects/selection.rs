@@ -22,7 +22,7 @@ impl Ignore {
     /// A pattern with a slash is compared with the whole path, others with the name.
     pub fn covers(&self, path: &Path) -> bool {
         let whole = path.as_os_str().as_bytes();
-        let name = path.file_name().map(OsStrExt::as_bytes).unwrap_or_default();
+        let name = path.file_name().map_or_default(OsStrExt::as_bytes);
         self.patterns.iter().any(|pattern| {
             let against = if pattern.contains(&b'/') { whole } else { name };
             matches(pattern, against)

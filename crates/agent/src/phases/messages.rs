@@ -48,7 +48,7 @@ pub(super) fn say_warnings(report: &mut Report<'_>, warnings: &[PolicyError]) {
 
 /// Prints the position of an error and its hint. On a terminal, also prints the line with a caret.
 fn point_at(report: &mut Report<'_>, error: &PolicyError, detail: Option<&str>) {
-    let detail = detail.map_or(String::new(), |text| format!(": {text}"));
+    let detail = detail.map_or_default(|text| format!(": {text}"));
     report.complain(&format!("  --> {}{detail}", error.pos));
     let rendered = policy::format_error(error, report.levels.excerpts);
     for line in rendered.lines().skip(1) {

@@ -24,9 +24,7 @@ pub fn mode(old: u32, new: u32) -> Vec<String> {
 
 /// `old owner …`, `new owner …`, and the like.
 pub fn old_and_new(what: &str, change: Option<(String, String)>) -> Vec<String> {
-    change.map_or_else(Vec::new, |(old, new)| {
-        vec![format!("old {what} {old}"), format!("new {what} {new}")]
-    })
+    change.map_or_default(|(old, new)| vec![format!("old {what} {old}"), format!("new {what} {new}")])
 }
 
 /// A unified diff of two contents; nothing if they are equal. For binary content, one line says that it differs.

@@ -443,7 +443,7 @@ fn record_outcome(run: &mut Run<'_>, job: &Job, begun: OpenPromise, took: Durati
     effects.report.summarize_downloads();
 
     let Some(heard) = effects.report.heard() else { return };
-    let mut log = begun.earlier.map(|earlier| *earlier).unwrap_or_default();
+    let mut log = begun.earlier.map_or_default(|earlier| *earlier);
     log.join(heard);
     let Tally { kept, repaired, failed } = begun.objects;
     let mut event = PromiseEvent {

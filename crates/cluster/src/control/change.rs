@@ -41,8 +41,7 @@ impl Reconfiguration {
         let before = self
             .before
             .as_ref()
-            .map(|(_, before)| Reconfiguration::names(before))
-            .unwrap_or_default();
+            .map_or_default(|(_, before)| Reconfiguration::names(before));
         let new = |name: &&str| !before.contains(name);
         Reconfiguration::names(&self.after.1).into_iter().filter(new).collect()
     }
@@ -52,8 +51,7 @@ impl Reconfiguration {
         let after = Reconfiguration::names(&self.after.1);
         self.before
             .as_ref()
-            .map(|(_, before)| Reconfiguration::names(before))
-            .unwrap_or_default()
+            .map_or_default(|(_, before)| Reconfiguration::names(before))
             .into_iter()
             .filter(|name| !after.contains(name))
             .collect()

@@ -18,7 +18,7 @@ pub enum ControlError {
     #[error(transparent)]
     Member(#[from] MemberError),
     /// What was applied cannot be read.
-    #[error("cannot interpret the applied configuration: {}", .0.first().map(|problem| problem.message.as_str()).unwrap_or_default())]
+    #[error("cannot interpret the applied configuration: {}", .0.first().map_or_default(|problem| problem.message.as_str()))]
     Configuration(Vec<Problem>),
     /// The running configuration of Pacemaker is not understood.
     #[error("cannot read the running configuration: {0}")]
@@ -86,7 +86,7 @@ pub enum ControlError {
         node: String,
     },
     /// The package does not run.
-    #[error("Package {package} is not running{}.", node.as_ref().map(|node| format!(" on node {node}")).unwrap_or_default())]
+    #[error("Package {package} is not running{}.", node.as_ref().map_or_default(|node| format!(" on node {node}")))]
     PackageHalted {
         /// The package.
         package: String,

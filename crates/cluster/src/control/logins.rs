@@ -124,7 +124,7 @@ pub fn catch_up(paths: &Paths) -> io::Result<Vec<String>> {
     let mut lines = Vec::new();
     let way_back = Request::CheckReach {
         hosts: vec![here.clone()],
-        addresses: [(here.clone(), cluster.node(&here).map(Node::ips).unwrap_or_default())].into(),
+        addresses: [(here.clone(), cluster.node(&here).map_or_default(Node::ips))].into(),
     };
     for node in others.iter().map(|node| node.name.as_str()) {
         if !progress.is_due(node, now()) {

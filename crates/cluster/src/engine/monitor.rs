@@ -117,7 +117,7 @@ const PACKAGE_AGENT: &str = "ocf:dsau:package";
 /// The package of a resource: `web` for `web`, and for `sg-web-agent:0`, an instance of a multi-node package.
 pub fn package_of(resource: &str) -> &str {
     let id = resource.split(':').next().unwrap_or_default();
-    let cloned_package = id.strip_prefix("sg-").and_then(|id| id.strip_suffix("-agent"));
+    let cloned_package = id.strip_circumfix("sg-", "-agent");
     cloned_package.unwrap_or(id)
 }
 
@@ -330,7 +330,7 @@ pub fn parse(xml: &str) -> Result<EngineState, XmlError> {
         };
         let name = element.name().as_ref().to_string();
         let attributes = Attributes::of(element)?;
-        let parent = open.last().map(String::as_str).unwrap_or_default();
+        let parent = open.last().map_or_default(String::as_str);
 
         match (parent, name.as_str()) {
             ("", "pacemaker-result") => has_result = true,

@@ -202,8 +202,8 @@ fn run_command(command: &mut Command, stdin: &str, limit: Duration) -> io::Resul
     match child::communicate(started, stdin.as_bytes(), limit, usize::MAX) {
         Ok(output) => Ok(Some(ToolOutput {
             status: output.status.code().unwrap_or(-1),
-            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+            stdout: String::from_utf8_lossy_owned(output.stdout),
+            stderr: String::from_utf8_lossy_owned(output.stderr),
         })),
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Ok(None),
         Err(error) => Err(error),

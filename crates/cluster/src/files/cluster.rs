@@ -255,11 +255,7 @@ impl Reader {
             return Err(wrong());
         }
 
-        let value = value
-            .strip_prefix('"')
-            .and_then(|rest| rest.strip_suffix('"'))
-            .unwrap_or(value)
-            .to_string();
+        let value = value.strip_circumfix('"', '"').unwrap_or(value).to_string();
         let device = needs(self.node(entry)?.fencing.last_mut(), entry, "FENCE_AGENT")?;
         if device.parameters.iter().any(|(other, _)| **other == name) {
             return Err(entry.wrong(format!("the parameter '{name}' is given twice")));

@@ -31,7 +31,7 @@ impl Entry {
     /// The value, without quotation marks around the whole of it.
     pub fn text(&self) -> Result<&str, Problem> {
         let value = self.value.as_str();
-        let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let inner = value.strip_circumfix('"', '"');
         // In `"a" and "b"` the outer quotation marks are not a pair, so they stay.
         match inner.filter(|inner| !inner.contains('"')).unwrap_or(value) {
             "" => Err(self.wrong(format!("{} has no value", self.keyword))),
@@ -42,7 +42,7 @@ impl Entry {
     /// The value as free text, which may be empty. Between quotation marks around the whole of it, `\"` is a quotation mark.
     pub fn string(&self) -> String {
         let value = self.value.as_str();
-        let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        let inner = value.strip_circumfix('"', '"');
         match inner.filter(|inner| !inner.replace("\\\"", "").contains('"')) {
             Some(inner) => inner.replace("\\\"", "\""),
             None => value.to_string(),

@@ -96,7 +96,7 @@ impl Recorder<'_> {
         // Only a command that had ended before the plan was read can be compared with that plan.
         let ended = |claim: &Claim| claim.outstanding.is_some() && before.contains(claim);
         let plan = if before.iter().any(ended) {
-            claim::planned(self.paths).map(|(_, plan)| plan).unwrap_or_default()
+            claim::planned(self.paths).map_or_default(|(_, plan)| plan)
         } else {
             Plan::new()
         };

@@ -80,7 +80,7 @@ pub(super) fn send(paths: &Paths, cluster: &str, event: &Event) {
         Ok(settings) => settings,
         Err(error) => return log(error.to_string()),
     };
-    let setting = |name| settings.get(name).map(ToString::to_string).unwrap_or_default();
+    let setting = |name| settings.get(name).map_or_default(ToString::to_string);
     let destinations = setting(DESTINATIONS);
     let mut engine = setting(ENGINE_ID);
     if engine.is_empty() {

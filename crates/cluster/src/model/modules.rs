@@ -236,7 +236,7 @@ impl GenericResource {
     /// `<50`, or nothing.
     pub fn criteria_text(&self) -> String {
         let text = |(comparison, limit): (Comparison, i64)| format!("{}{limit}", comparison.symbol());
-        self.criteria.map(text).unwrap_or_default()
+        self.criteria.map_or_default(text)
     }
 }
 
@@ -397,7 +397,7 @@ impl PackageConfig {
 
     /// The modules that a partial start can name, in the order of the start.
     pub fn operation_modules(&self) -> Vec<String> {
-        self.modules.as_ref().map(Modules::order).unwrap_or_default()
+        self.modules.as_ref().map_or_default(Modules::order)
     }
 
     /// Whether one of its services is a health check.

@@ -418,7 +418,7 @@ impl NodeAgent {
             auth_key: ConfigKind::AuthKey.read(&self.paths),
             corosync_conf: ConfigKind::Corosync
                 .read(&self.paths)
-                .map(|text| String::from_utf8_lossy(&text).into_owned()),
+                .map(String::from_utf8_lossy_owned),
             corosync: programs::runs("corosync"),
             pacemaker: programs::runs("pacemakerd"),
             packages: package::present(&self.paths),

@@ -74,7 +74,7 @@ impl StagedConfig {
             };
             if let Err(error) = replace() {
                 self.staged = staged[done..].to_vec();
-                let rollback_failure = self.roll_back().err().map(|why| format!("; {why}")).unwrap_or_default();
+                let rollback_failure = self.roll_back().err().map_or_default(|why| format!("; {why}"));
                 return Err(format!("cannot replace {}: {error}{rollback_failure}", path.display()));
             }
             self.committed.push(path.clone());

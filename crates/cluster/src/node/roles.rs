@@ -83,9 +83,7 @@ fn rules(configuration: &Configuration, here: &str) -> String {
 /// Installs the roles of a configuration as rules of sudo. Nothing else depends on them, so a failure is only logged.
 pub(super) fn apply(paths: &Paths, configuration: Option<&Configuration>, here: &str) {
     let path = paths.at(RULES);
-    let text = configuration
-        .map(|configuration| rules(configuration, here))
-        .unwrap_or_default();
+    let text = configuration.map_or_default(|configuration| rules(configuration, here));
     let done = if text.is_empty() {
         fs::remove_file(&path)
     } else {

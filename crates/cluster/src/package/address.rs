@@ -66,7 +66,7 @@ pub enum AddressError {
         subnet: String,
     },
     /// Another host has the address.
-    #[error("{ip} is in use by another host{}", .owner.map(with_mac).unwrap_or_default())]
+    #[error("{ip} is in use by another host{}", .owner.map_or_default(with_mac))]
     InUse {
         /// The address.
         ip: IpAddr,

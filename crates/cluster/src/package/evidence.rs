@@ -22,7 +22,7 @@ pub(super) fn read_from(path: &Path, offset: u64) -> String {
             file.take(MAX_BYTES).read_to_end(&mut bytes)
         });
     }
-    String::from_utf8_lossy(&bytes).into_owned()
+    String::from_utf8_lossy_owned(bytes)
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {

@@ -40,9 +40,8 @@ pub fn holdings(paths: &Paths, package: &str) -> Holdings {
         return Holdings::default();
     }
 
-    let (log, script) = settings::package(paths, package)
-        .map(|config| (config.log_file(), config.run_script.value))
-        .unwrap_or_default();
+    let (log, script) =
+        settings::package(paths, package).map_or_default(|config| (config.log_file(), config.run_script.value));
     let mut record = StartRecord::load(&state, &script, &log, paths);
     record.addresses.extend(
         address::relocatable(paths)

@@ -66,7 +66,7 @@ impl Limits {
         }
 
         let umask = self.umask.filter(|umask| own.umask != Some(*umask));
-        let umask = umask.map(|umask| format!("umask {umask:03o}; ")).unwrap_or_default();
+        let umask = umask.map_or_default(|umask| format!("umask {umask:03o}; "));
         command.arg("-c").arg(format!("{umask}{line}"));
         command
     }

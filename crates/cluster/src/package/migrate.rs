@@ -65,7 +65,7 @@ pub enum MigrateError {
     #[error("the control script contains custom commands, which require an external script")]
     NeedsScript,
     /// The result is no valid package.
-    #[error("the converted package is invalid: {}", .0.first().map(|problem| problem.message.as_str()).unwrap_or_default())]
+    #[error("the converted package is invalid: {}", .0.first().map_or_default(|problem| problem.message.as_str()))]
     Result(Vec<Problem>),
     /// bash cannot be run.
     #[error("cannot run bash: {0}")]

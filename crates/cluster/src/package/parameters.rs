@@ -272,8 +272,7 @@ pub fn metadata() -> String {
         let flag = |on: bool| if on { "1" } else { "0" };
         let default = parameter
             .default
-            .map(|value| format!(" default=\"{value}\""))
-            .unwrap_or_default();
+            .map_or_default(|value| format!(" default=\"{value}\""));
         parameters.push_str(&format!(
             "    <parameter name=\"{}\" required=\"{}\" reloadable=\"{}\" unique=\"{}\">\n      <longdesc lang=\"en\">{}</longdesc>\n      \
              <shortdesc lang=\"en\">{}</shortdesc>\n      <content type=\"{}\"{default}/>\n    </parameter>\n",

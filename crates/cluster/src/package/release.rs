@@ -150,7 +150,7 @@ impl<'a> Release<'a> {
         let read = |file: std::fs::File| {
             Logged::since(format!("/proc/self/fd/{}", file.as_raw_fd()).as_ref(), self.log_length)
         };
-        self.log.output().map(read).unwrap_or_default()
+        self.log.output().map_or_default(read)
     }
 
     /// The claim of this package on a mount. `None` if it has none, if another package has an equal or stronger claim, or if the mount is

@@ -46,9 +46,7 @@ fn directory(paths: &Paths) -> PathBuf {
 }
 
 fn configured(paths: &Paths, name: &str) -> Result<GenericResource, ResourceError> {
-    let packages = Configuration::load(paths)
-        .map(|applied| applied.packages)
-        .unwrap_or_default();
+    let packages = Configuration::load(paths).map_or_default(|applied| applied.packages);
     packages
         .iter()
         .flat_map(|package| package.resources())

@@ -53,8 +53,7 @@ impl Running {
             storage: config
                 .modules
                 .as_ref()
-                .map(|modules| modules.storage.clone())
-                .unwrap_or_default(),
+                .map_or_default(|modules| modules.storage.clone()),
             resources: config.resources().map(|resource| resource.value.clone()).collect(),
             environment: files::package_environment(config),
             selection,

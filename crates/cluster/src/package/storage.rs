@@ -78,7 +78,7 @@ pub(super) fn failure(state: &StateDir) -> Option<String> {
         .filter(|(_, claim)| *claim == Claim::Logged)
         .map(|(mount, _)| mount)
         .collect();
-    let parts = Running::load(state).map(|running| running.parts).unwrap_or_default();
+    let parts = Running::load(state).map_or_default(|running| running.parts);
     let mut points = mount_points(&parts, &table);
     points.extend(recorded.iter().map(|mount| PathBuf::from(&mount.point)));
 

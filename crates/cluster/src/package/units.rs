@@ -140,7 +140,7 @@ pub fn guard_units(
     node: &str,
     force: bool,
 ) -> Result<(), UnitError> {
-    let packages = configuration.map_or_else(Vec::new, |configuration| of_node(configuration, node));
+    let packages = configuration.map_or_default(|configuration| of_node(configuration, node));
     let current = stamp(paths, &packages);
     let is_in_force = !force && fs::read_to_string(paths.at(STAMP)).is_ok_and(|text| text == current);
     // An empty stamp means that no package needs a guard, and that no guard is left to remove.

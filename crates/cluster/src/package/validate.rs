@@ -81,7 +81,7 @@ pub(super) fn is_on_own_storage(config: &PackageConfig, path: &Path) -> bool {
 /// Checks the subnets and units of a package, and calls its external scripts with `validate`.
 pub(super) fn validate(paths: &Paths, config: &PackageConfig, node: &str) -> Result<(), ValidationError> {
     let state = StateDir::new(paths, &config.name);
-    let running = Running::load(&state).map(|running| running.parts).unwrap_or_default();
+    let running = Running::load(&state).map_or_default(|running| running.parts);
     check_removed(&running, &config.parts(None))?;
     for part in config.parts(Some(node)) {
         match &part {
@@ -130,9 +130,7 @@ fn check_unit(name: &str, is_ours: bool) -> Result<(), ValidationError> {
 /// earlier, when the package files are checked.
 fn check_unshared(paths: &Paths, config: &PackageConfig, name: &str, unit: &Unit) -> Result<(), ValidationError> {
     let family = unit.family()?;
-    let packages = Configuration::load(paths)
-        .map(|applied| applied.packages)
-        .unwrap_or_default();
+    let packages = Configuration::load(paths).map_or_default(|applied| applied.packages);
     for package in packages.iter().filter(|package| package.name != config.name) {
         for other in units::names(&package.parts(None))
             .into_iter()

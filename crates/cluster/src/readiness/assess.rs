@@ -257,8 +257,7 @@ impl Readiness<'_> {
                     .nodes
                     .iter()
                     .position(|other| *other.name == **node)
-                    .map(|at| addresses[at].to_string())
-                    .unwrap_or_default();
+                    .map_or_default(|at| addresses[at].to_string());
                 let what = format!(
                     "the heartbeat address {address} of {node} does not reach {}",
                     partners(&pairs, node).join(", ")

@@ -265,7 +265,7 @@ fn package_detail(
     reports: &BTreeMap<String, NodeReport>,
 ) -> PackageDetail {
     let name = package.name.as_str();
-    let owners = state.map(|state| running_on(state, name)).unwrap_or_default();
+    let owners = state.map_or_default(|state| running_on(state, name));
     let up = |node: &str| {
         state
             .and_then(|state| state.node(node))
@@ -372,7 +372,7 @@ fn subnet_status(cluster: &ClusterConfig, subnet: &Subnet, state: Option<&Engine
 
 fn dependency(dependency: &Dependency, nodes: &[PackageNode], state: Option<&EngineState>) -> DependencyDetail {
     let other = dependency.package.as_str();
-    let owners = state.map(|state| running_on(state, other)).unwrap_or_default();
+    let owners = state.map_or_default(|state| running_on(state, other));
     let holds = |node: &PackageNode| {
         let here = owners.contains(&node.name);
         let elsewhere = owners.iter().any(|owner| *owner != node.name);

@@ -139,7 +139,7 @@ impl CommandWrapper {
             return Vec::new();
         }
         let fields = self.audit.fields(words, self.user.as_deref(), self.dir.as_deref());
-        fields.map(|fields| audit::shell_line(&fields)).unwrap_or_default()
+        fields.map_or_default(|fields| audit::shell_line(&fields))
     }
 
     /// The shell text that runs the command in its directory and with its variables. A script must be open as descriptor 9.

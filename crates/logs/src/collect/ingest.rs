@@ -227,8 +227,7 @@ fn set_namespace_cursor(cursors: &mut BTreeMap<String, String>, namespace: &str,
         let oldest = cursors
             .iter()
             .min_by_key(|(_, cursor)| cursor::time(cursor))
-            .map(|(name, _)| name.clone())
-            .unwrap_or_default();
+            .map_or_default(|(name, _)| name.clone());
         cursors.remove(&oldest);
     }
     cursors.insert(namespace.to_string(), cursor.to_string());

@@ -338,11 +338,7 @@ impl Wizard<'_> {
             waiting.is_empty()
         });
         for host in waiting {
-            let problem = status(&host)
-                .problems
-                .first()
-                .map(ToString::to_string)
-                .unwrap_or_default();
+            let problem = status(&host).problems.first().map_or_default(ToString::to_string);
             let source = HostError::Script(format!("added, but clogd cannot log in as user clog yet: {problem}"));
             self.failures.push(SetupError::Host { host, source });
         }

@@ -98,7 +98,7 @@ pub(super) fn result(output: Result<ScriptOutput, RemoteError>) -> Result<String
     let output = output?;
     let message = dsau_base::log::clean(&output.last_line());
     match output.status {
-        0 => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        0 => Ok(String::from_utf8_lossy_owned(output.stdout)),
         NOT_FOUND => Err(HostError::NotInstalled),
         KEY_TYPE_REFUSED => Err(HostError::KeyType(message)),
         _ => Err(HostError::Script(message)),

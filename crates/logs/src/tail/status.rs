@@ -86,7 +86,7 @@ pub fn lost_output() -> Option<String> {
 pub fn read(paths: &Paths) -> Report {
     let dir = paths.at(spool::DIR);
     let path = dir.join("status");
-    let mut report = fs::read(&path).map(|bytes| Report::parse(&bytes)).unwrap_or_default();
+    let mut report = fs::read(&path).map_or_default(|bytes| Report::parse(&bytes));
     let modified = fs::metadata(&path).and_then(|file| file.modified());
     let problem = match File::open(&dir).and_then(lock::is_held) {
         Ok(true) if modified.is_ok_and(|time| time.elapsed().unwrap_or_default() < MAX_AGE) => return report,

@@ -127,7 +127,7 @@ impl CheckoutError {
             CheckoutError::Git(_, GitError::Failed { user, .. }) => {
                 format!("git ran as {user}, the owner of the repository, who must be able to read all of it")
             }
-            CheckoutError::Incomplete(_, gaps) => gaps.first().map(Gap::hint).unwrap_or_default(),
+            CheckoutError::Incomplete(_, gaps) => gaps.first().map_or_default(Gap::hint),
             CheckoutError::Remote { remedy, .. } => remedy.clone(),
         }
     }

@@ -124,8 +124,7 @@ impl MasterTree {
             .filter(is_recent_file)
             .max_by_key(|entry| entry.ctime)
             .or_else(|| relevant().max_by_key(|entry| entry.ctime))
-            .map(|entry| entry.path.to_path_lossy())
-            .unwrap_or_default();
+            .map_or_default(|entry| entry.path.to_path_lossy());
         let path: PathBuf = root.join(below).components().collect();
         Listing {
             digest: source::digest(&entries, None),

@@ -440,7 +440,7 @@ impl Sources {
             Some(stored) => view.add_report(stored, self.now),
             None => {
                 let policy = contact.and_then(|contact| contact.policy.as_ref());
-                view.policy = policy.map(|policy| policy.id.clone()).unwrap_or_default();
+                view.policy = policy.map_or_default(|policy| policy.id.clone());
             }
         }
         view

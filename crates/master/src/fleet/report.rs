@@ -224,7 +224,7 @@ impl RunReport {
     /// Names a file of the policy; one without content is missing.
     pub fn add_file(&mut self, name: String, content: Option<&[u8]>) {
         if self.files.len() < MAX_FILES || self.files.contains_key(&name) {
-            self.files.insert(name, content.map(file_digest).unwrap_or_default());
+            self.files.insert(name, content.map_or_default(file_digest));
         }
     }
 
@@ -335,7 +335,7 @@ impl RunReport {
             facts.shorten();
         }
 
-        let mut pauses = report.pause.take().map(|pause| pause.all()).unwrap_or_default();
+        let mut pauses = report.pause.take().map_or_default(|pause| pause.all());
         pauses.truncate(MAX_NOTES);
         for pause in &mut pauses {
             shorten(&mut pause.reason);

@@ -53,8 +53,7 @@ pub(super) fn record(staging: &Staging<'_>, frozen: &TreeState) -> io::Result<Su
             let mut arrival = known.unwrap_or_default();
             if is_new {
                 arrival.latest = now;
-                arrival.earlier =
-                    replaced.map_or_else(BTreeMap::new, |replaced| unchanged(&store, &index, &replaced.key));
+                arrival.earlier = replaced.map_or_default(|replaced| unchanged(&store, &index, &replaced.key));
             }
             arrival.tenures.entry(place.clone()).or_default().began = now;
             store.set_arrival(key, &arrival)?;

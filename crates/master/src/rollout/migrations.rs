@@ -100,7 +100,7 @@ impl Migrations {
             let present = revisions.entry(revision).or_insert_with(read).as_ref();
             let mut host = Host {
                 name: normalized_host_name(name).into_owned(),
-                before: present.map(|present| present.of_host(name)).unwrap_or_default(),
+                before: present.map_or_default(|present| present.of_host(name)),
                 after: pushed.of_host(name),
                 pending: Vec::new(),
             };

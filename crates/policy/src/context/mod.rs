@@ -186,7 +186,7 @@ impl Context {
             .into_iter()
             .flat_map(|scope| &self.variables[scope as usize])
             .filter_map(move |(name, value)| {
-                let key = name.strip_prefix(prefix.as_bytes())?.strip_suffix(b"]")?;
+                let key = name.strip_circumfix(prefix.as_bytes(), b"]")?;
                 Some((key.as_bstr(), value.as_bstr()))
             })
     }

@@ -75,9 +75,8 @@ pub fn explain(program: &Program, word: &BStr) -> Explained {
     }
 
     let inner = word
-        .strip_prefix(b"$(")
-        .and_then(|rest| rest.strip_suffix(b")"))
-        .or_else(|| word.strip_prefix(b"${").and_then(|rest| rest.strip_suffix(b"}")));
+        .strip_circumfix(b"$(", b")")
+        .or_else(|| word.strip_circumfix(b"${", b"}"));
     if let Some(name) = inner {
         return words::variable(program, name.into());
     }

@@ -182,8 +182,7 @@ fn decided_by_files(rule: &Rule) -> Vec<&'static str> {
     let action = rule
         .attrs
         .get("action")
-        .map(|attr| attr.value.to_ascii_lowercase())
-        .unwrap_or_default();
+        .map_or_default(|attr| attr.value.to_ascii_lowercase());
     let mut decides = permissions(rule);
     if action == b"touch" || action == b"create" {
         decides.push("existence");
@@ -339,8 +338,7 @@ fn copy(program: &Program, rule: &Rule, path: &BStr) -> Option<Effect> {
     // `HOST:` for a copy from a server, and empty for a local copy.
     let server_prefix = server
         .filter(|server| server != "localhost")
-        .map(|server| format!("{server}:"))
-        .unwrap_or_default();
+        .map_or_default(|server| format!("{server}:"));
 
     // A copy with `classdirs=` touches the path only if its source has a golden file for that path. The policy does not tell that, so
     // such a rule is left out here; the caller finds it through `class_dirs`.

@@ -220,7 +220,7 @@ pub(crate) fn character(name: &[u8]) -> Option<&'static [u8]> {
         b"dblquote" => b"\"",
         b"dollar" => b"$",
         other => {
-            let code = other.strip_prefix(b"ascii[")?.strip_suffix(b"]")?;
+            let code = other.strip_circumfix(b"ascii[", b"]")?;
             let code: usize = std::str::from_utf8(code).ok()?.parse().ok()?;
             ASCII.get(code..=code)?
         }

@@ -105,7 +105,7 @@ fn writable(lint: &mut Lint<'_>, rule: &Rule) {
         Section::Copy => rule.destination(),
         _ => Some(rule.promiser.as_bstr()),
     };
-    let object = object.map(|text| context.expand(text)).unwrap_or_default();
+    let object = object.map_or_default(|text| context.expand(text));
     if !open_to_all(&mode) || object.contains_str("/dev/") || object.ends_with(b"/dev") {
         return;
     }

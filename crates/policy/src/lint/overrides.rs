@@ -241,7 +241,7 @@ fn desired_states<'a>(lint: &Lint<'_>, rule: &'a Rule) -> Vec<(BString, DesiredS
         Section::Copy if context.is_set("SingleCopy") => {}
         Section::Copy => {
             let dest = rule.destination();
-            let server = value("server").map(|(text, _)| text).unwrap_or_default();
+            let server = value("server").map_or_default(|(text, _)| text);
             for (source, dest) in context
                 .iterate_tied(promiser, dest.unwrap_or_default())
                 .into_iter()

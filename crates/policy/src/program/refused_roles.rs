@@ -82,7 +82,7 @@ fn copied_files(rule: &Rule, context: &Context) -> Vec<BString> {
     if rule.section != Section::Copy || rule.attrs.get("recurse").is_some() {
         return Vec::new();
     }
-    rule.destination().map(|text| context.iterate(text)).unwrap_or_default()
+    rule.destination().map_or_default(|text| context.iterate(text))
 }
 
 fn watched_paths(rule: &Rule, context: &Context) -> Vec<BString> {

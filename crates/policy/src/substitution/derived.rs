@@ -217,7 +217,7 @@ impl Evaluation<'_> {
             is_unknown: Some(is_unknown),
         };
         let content = template.render(&input.data_for_formula(template)?)?;
-        Ok(String::from_utf8_lossy(&content).into_owned())
+        Ok(String::from_utf8_lossy_owned(content))
     }
 }
 

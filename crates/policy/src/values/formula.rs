@@ -38,7 +38,7 @@ impl PartialEq for Formula {
 
 /// The content of the tag if the text is nothing but one tag that prints something.
 fn single_tag(text: &str) -> Option<&str> {
-    let content = text.strip_prefix("{{")?.strip_suffix("}}")?.trim();
+    let content = text.strip_circumfix("{{", "}}")?.trim();
     let begins_with_name = content.starts_with(|c: char| c.is_alphanumeric() || "_@[".contains(c));
     (begins_with_name && !content.contains("}}") && !content.ends_with('~')).then_some(content)
 }

@@ -28,7 +28,7 @@ impl Origin {
         let (list, key, node) = self.elements.last()?;
         Some(format!(
             "{list}{} ({})",
-            key.as_ref().map(|key| format!(".{key}")).unwrap_or_default(),
+            key.as_ref().map_or_default(|key| format!(".{key}")),
             node.place()
         ))
     }

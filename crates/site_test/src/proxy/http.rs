@@ -69,7 +69,7 @@ fn read_head(mut client: &TcpStream) -> io::Result<String> {
         head.extend(byte);
     }
     client.set_read_timeout(None)?;
-    Ok(String::from_utf8_lossy(&head).into_owned())
+    Ok(String::from_utf8_lossy_owned(head))
 }
 
 /// Package managers show the reason of the status line.

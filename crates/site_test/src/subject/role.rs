@@ -192,9 +192,7 @@ impl Role {
 
     fn write_policy(&self, roles: &[String], dir: &Path) -> Result<(), TestError> {
         for (path, template) in &self.shipped {
-            let name = path
-                .strip_prefix("share/templates/cfengine/")
-                .and_then(|name| name.strip_suffix(".template"));
+            let name = path.strip_circumfix("share/templates/cfengine/", ".template");
             let Some(name @ ("cf.main" | "cfagent.conf" | "cfservd.conf" | "update.conf")) = name else {
                 continue;
             };

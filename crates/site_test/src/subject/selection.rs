@@ -154,8 +154,7 @@ impl ListSources for SiteGroups<'_> {
         let groups = tree.site.outline().groups();
         if group.name != "all" && !groups.contains(group.name) {
             let hint = did_you_mean(group.name.as_bytes(), groups.iter().map(String::as_str))
-                .map(|hint| format!("; {hint}"))
-                .unwrap_or_default();
+                .map_or_default(|hint| format!("; {hint}"));
             return Err(ListError::new(format!("the site has no group {}{hint}", group.name)));
         }
 
@@ -294,9 +293,7 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> (Vec<Vec<Va
         BTreeMap::from_iter(kinds.flat_map(|(number, hosts)| hosts.iter().map(move |host| (host.clone(), number))))
     };
     let present = numbers(tree);
-    let earlier = comparison
-        .map(|comparison| numbers(comparison.earlier))
-        .unwrap_or_default();
+    let earlier = comparison.map_or_default(|comparison| numbers(comparison.earlier));
     let mut twins = BTreeMap::<_, Vec<_>>::new();
     for (position, host) in tree.hosts().into_iter().enumerate() {
         let options = |tree: &SiteTree| tree.listing(&host).map(|listed| listed.options.clone());
@@ -323,9 +320,8 @@ fn variants(tree: &SiteTree, comparison: Option<&Comparison<'_>>) -> (Vec<Vec<Va
         let hosts: Vec<_> = hosts.into_iter().map(|(_, host)| host).collect();
         let summary = tree.site.summary(&hosts[0]);
         let parts = parts(tree, &hosts[0], &summary, &names);
-        let (history, changed) = comparison
-            .map(|comparison| comparison.differences(&hosts[0], (&summary, &parts), &names))
-            .unwrap_or_default();
+        let (history, changed) =
+            comparison.map_or_default(|comparison| comparison.differences(&hosts[0], (&summary, &parts), &names));
         changes.extend(hosts.iter().map(|host| (host.clone(), changed.clone())));
         states.push((hosts, summary, parts, history, changed));
     }
@@ -460,7 +456,7 @@ pub(crate) fn select(tree: &SiteTree, words: &[String], earlier: Option<&SiteTre
 
     Ok(Selection {
         variants: kinds.into_iter().flatten().collect(),
-        replaced: comparison.map(|comparison| comparison.replaced()).unwrap_or_default(),
+        replaced: comparison.map_or_default(|comparison| comparison.replaced()),
         dependents,
         hosts,
         is_master_extra,

@@ -67,7 +67,7 @@ impl KeyStore {
         let entries = fs::read_dir(self.dir()).into_iter().flatten().flatten();
         let named = |entry: fs::DirEntry| {
             let file = entry.file_name();
-            self.read_named(file.to_str()?.strip_prefix(PREFIX)?.strip_suffix(".pub")?)
+            self.read_named(file.to_str()?.strip_circumfix(PREFIX, ".pub")?)
         };
         entries.filter_map(named).collect()
     }

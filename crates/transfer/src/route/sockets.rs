@@ -55,7 +55,7 @@ pub fn read_line(from: &mut impl Read) -> io::Result<String> {
         let mut byte = [0];
         from.read_exact(&mut byte)?;
         if byte == *b"\n" {
-            return Ok(String::from_utf8_lossy(&line).into_owned());
+            return Ok(String::from_utf8_lossy_owned(line));
         }
         line.extend(byte);
     }

@@ -103,7 +103,7 @@ impl Pause {
     pub fn update(state: &Path, now: i64, change: impl FnOnce(&mut Vec<Pause>)) -> io::Result<Option<Pause>> {
         let store = Store::open(state)?;
         let (dir, _lock) = store.lock(PAUSE)?;
-        let mut pauses = Pause::current(state, now).map(|pause| pause.all()).unwrap_or_default();
+        let mut pauses = Pause::current(state, now).map_or_default(|pause| pause.all());
         change(&mut pauses);
         let record = Pause::of_all(pauses);
         if let Some(record) = &record {

@@ -66,8 +66,7 @@ pub(crate) fn own_clients(
     let master_key = KeyStore::at(paths.ppkeys())
         .load_local()
         .ok()
-        .map(|key| key.public().pem())
-        .unwrap_or_default();
+        .map_or_default(|key| key.public().pem());
 
     let leaving: Vec<String> = fleet.members.iter().map(|member| member.host.name.clone()).collect();
     let stays_client = |name: &&str| {

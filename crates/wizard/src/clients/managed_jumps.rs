@@ -42,10 +42,7 @@ pub(crate) fn move_keys(
             .find(|name| surveys.get(*name).is_some_and(is_jump))
             .or_else(|| is_used.then(|| client_at(env, clients, &jump))?);
 
-        for (name, record) in client
-            .map(|client| moved(env, client, &login, &records))
-            .unwrap_or_default()
-        {
+        for (name, record) in client.map_or_default(|client| moved(env, client, &login, &records)) {
             store.store_link(&name, &record)?;
             records.insert(name, record);
         }

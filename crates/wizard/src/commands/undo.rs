@@ -320,8 +320,7 @@ fn put_back(
 
 fn local_time(time: std::time::SystemTime) -> String {
     let time = jiff::Timestamp::try_from(time).map(|time| time.to_zoned_datetime(jiff::tz::TimeZone::system()));
-    time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
-        .unwrap_or_default()
+    time.map_or_default(|time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
 /// The lines that tell the administrator what restoring a backup will change.

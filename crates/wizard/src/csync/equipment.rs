@@ -95,8 +95,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
     let viewers = Group::from_name(VIEWERS)
         .ok()
         .flatten()
-        .map(|group| group.mem)
-        .unwrap_or_default();
+        .map_or_default(|group| group.mem);
     let users: BTreeSet<_> = pushes
         .iter()
         .map(|push| push.user.clone())
@@ -164,9 +163,7 @@ pub fn needs(paths: &Paths) -> Vec<Need> {
 
 /// The address of each member's name, if the cluster file has it. The members need not agree on the others.
 fn member_addresses(paths: &Paths) -> Vec<IpAddr> {
-    let nodes = Configuration::load(paths)
-        .map(|applied| applied.cluster.nodes)
-        .unwrap_or_default();
+    let nodes = Configuration::load(paths).map_or_default(|applied| applied.cluster.nodes);
     let addresses = |node: &Node| {
         let mut addresses = SystemNameService.addresses(&node.name);
         addresses.retain(|address| node.ips().contains(address));

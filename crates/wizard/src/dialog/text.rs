@@ -167,7 +167,7 @@ pub fn scheduler(init: &std::path::Path) -> String {
 
 /// After an interrupted run.
 pub fn interrupted(doing: &str, elsewhere: Option<&str>) -> String {
-    let place = elsewhere.map(|node| format!(" on {node}")).unwrap_or_default();
+    let place = elsewhere.map_or_default(|node| format!(" on {node}"));
     format!("\nThe last run of this wizard{place} was interrupted while it {doing}.")
 }
 

@@ -45,7 +45,7 @@ pub enum ClusterError {
     /// The members share no subnet.
     #[error(
         "this is a cross-subnet cluster: the csync master must be an external system outside the cluster{}",
-        .master.as_ref().map(|master| format!(", and is {master}")).unwrap_or_default()
+        .master.as_ref().map_or_default(|master| format!(", and is {master}"))
     )]
     CrossSubnet {
         /// The master that this system follows, with its address.

@@ -172,7 +172,7 @@ pub(crate) fn prepare(
         Way::Link => "link",
     };
     args.extend([way, if contact.is_named { "yes" } else { "no" }].map(String::from));
-    args.push(contact.source.map(|source| source.to_string()).unwrap_or_default());
+    args.push(contact.source.map_or_default(|source| source.to_string()));
     args.extend(addresses);
     ClientStep {
         call: call(host, scripts::PREPARE, args, key.pem().as_bytes()),
@@ -341,7 +341,7 @@ pub(crate) fn replay(host: &str, answers: &[u8], no_run: bool) -> ClientStep<(St
         call: call(host, scripts::REPLAY, args, answers),
         read: Box::new(|output| {
             let exit = if output.status == 0 { Exit::Done } else { Exit::Failed };
-            Ok((String::from_utf8_lossy(&output.stdout).into_owned(), exit))
+            Ok((String::from_utf8_lossy_owned(output.stdout), exit))
         }),
     }
 }

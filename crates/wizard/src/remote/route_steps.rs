@@ -105,7 +105,7 @@ pub(crate) struct Search<'a> {
 pub(crate) fn probe_master(host: &str, search: &Search<'_>, answers: bool) -> ClientStep<MasterProbe> {
     let mut args = vec![
         search.name.to_string(),
-        search.only.map(|address| address.to_string()).unwrap_or_default(),
+        search.only.map_or_default(|address| address.to_string()),
         if answers { "yes" } else { "no" }.into(),
     ];
     args.extend(to_words(&search.others));

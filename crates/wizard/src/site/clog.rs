@@ -138,17 +138,14 @@ impl LogCoverage {
 /// the last push.
 pub fn log_coverage(paths: &Paths) -> LogCoverage {
     let store = log_store(paths);
-    let site = store
-        .as_ref()
-        .map(|store| match log_site(paths) {
-            // To a user who may not look at the switch file, the switch would seem to be off. Such a user gets the store's copy instead.
-            Ok(site) if switch_file(paths).try_exists().is_ok() => site,
-            _ => store.site(),
-        })
-        .unwrap_or_default();
+    let site = store.as_ref().map_or_default(|store| match log_site(paths) {
+        // To a user who may not look at the switch file, the switch would seem to be off. Such a user gets the store's copy instead.
+        Ok(site) if switch_file(paths).try_exists().is_ok() => site,
+        _ => store.site(),
+    });
 
     let roster = store.as_ref().and_then(|store| store.roster().ok());
-    let (listed, missing) = roster.map(|roster| roster.coverage(&site)).unwrap_or_default();
+    let (listed, missing) = roster.map_or_default(|roster| roster.coverage(&site));
     LogCoverage {
         is_enabled: site.is_followed || is_clog_enabled(paths),
         listed,

@@ -70,10 +70,7 @@ impl<'a> Trust<'a> {
             }
         }
 
-        let earlier_addresses = self
-            .take_from_list(&host.name)
-            .map(|named| named.addresses)
-            .unwrap_or_default();
+        let earlier_addresses = self.take_from_list(&host.name).map_or_default(|named| named.addresses);
         // Forget where and on which machine the host was last seen. But a client that has moved to another address keeps its recorded
         // location, because that record is the only way to find it.
         if logins::moved_to(self.paths, &host.name).is_none() {

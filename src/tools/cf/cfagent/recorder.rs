@@ -62,8 +62,7 @@ impl Recorder {
             address: host
                 .interfaces
                 .first()
-                .map(|interface| interface.address.to_string())
-                .unwrap_or_default(),
+                .map_or_default(|interface| interface.address.to_string()),
             started: Instant::now(),
             last_line: String::new(),
             stored: None,
@@ -263,7 +262,7 @@ impl Recorder {
         }
 
         // Send it over the network, and remember for the next run which servers have taken it.
-        let known = store.cached(RECEIVERS_FILE).map(|(names, _)| names).unwrap_or_default();
+        let known = store.cached(RECEIVERS_FILE).map_or_default(|(names, _)| names);
         let names: Vec<String> = known.lines().map(|name| name.to_str_lossy().into_owned()).collect();
         let receivers = servers.report(encoded, &names);
         if !receivers.is_empty() && receivers != names {

@@ -86,7 +86,7 @@ impl Terminal {
 
     /// Ends the process because of a signal. `messages` gets the current action, and returns the last lines of the run.
     pub fn exit(&self, signal: &str, status: u8, messages: impl FnOnce(&str) -> Vec<String>) -> ! {
-        let what = self.doing.lock().map(|doing| doing.clone()).unwrap_or_default();
+        let what = self.doing.lock().map_or_default(|doing| doing.clone());
         // The streams stay locked, so that the other thread begins no further line or batch.
         let (mut streams, _) = self
             .released

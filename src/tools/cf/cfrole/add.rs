@@ -59,11 +59,7 @@ pub(super) fn run(context: &Context, options: &Options) -> Result<Exit, Fail> {
         writer
             .add(&upstream)
             .map_err(|error| context.failure("add", name, error))?;
-        let version = upstream
-            .record
-            .label()
-            .map(|label| format!(" {label}"))
-            .unwrap_or_default();
+        let version = upstream.record.label().map_or_default(|label| format!(" {label}"));
         print([format!(
             "{name}: added{version} from {} as {path}",
             source_of(&upstream.record)
@@ -107,7 +103,7 @@ fn advise(context: &Context, name: &str, values: &[RoleValue]) {
     let file = context.path(&format!("values/{name}.toml"));
     for value in values.iter().filter(|value| value.must_be_set()) {
         let meaning = value.declared.as_ref().and_then(|declared| declared.meaning.as_ref());
-        let meaning = meaning.map(|meaning| format!(": {meaning}")).unwrap_or_default();
+        let meaning = meaning.map_or_default(|meaning| format!(": {meaning}"));
         hint(format!("{name}.{} is required{meaning}", value.name));
     }
     hint(format!(

@@ -80,8 +80,8 @@ fn patch(path: &str, old: Option<&Object>, new: Option<&Object>) -> Vec<BString>
     {
         lines.push(format!("The copy has a {}, and the source has a {}", noun(old), noun(new)).into());
     }
-    let old_text = old.map(Object::normalized).unwrap_or_default();
-    let new_text = new.map(Object::normalized).unwrap_or_default();
+    let old_text = old.map_or_default(Object::normalized);
+    let new_text = new.map_or_default(Object::normalized);
     if let Some((Object::File { content: old, .. }, Object::File { content: new, .. })) = old.zip(new)
         && old != new
         && old_text == new_text

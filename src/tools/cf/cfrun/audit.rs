@@ -74,7 +74,7 @@ impl Audit {
 
     pub fn log(&self, event: impl Display) {
         if let Some(subject) = &self.subject {
-            let scope = self.scope.get().map(|scope| format!(" ({scope})")).unwrap_or_default();
+            let scope = self.scope.get().map_or_default(|scope| format!(" ({scope})"));
             dsau_base::log::notice(c"cfrun", &plain(&format!("{subject}{scope} {event}")));
         }
     }

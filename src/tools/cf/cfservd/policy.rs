@@ -64,8 +64,7 @@ impl Policy {
         let launcher = arguments
             .launcher
             .as_ref()
-            .map(|line| split(line.as_encoded_bytes()))
-            .unwrap_or_default();
+            .map_or_default(|line| split(line.as_encoded_bytes()));
         let paths = Paths::from_env();
         let is_default_policy = entry == "cfservd.conf" && !arguments.parse_only;
         let options = policy::Options {

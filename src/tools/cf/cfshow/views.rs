@@ -226,9 +226,7 @@ fn classes(query: &Query) -> io::Result<Vec<Row>> {
     let line = |(class, seen): (&String, &state::ClassSeen)| {
         let until = until(class);
         let class = &unescaped(class);
-        let holds = until.map_or(String::new(), |until| {
-            format!(" (persistent until {})", query.ctime(*until))
-        });
+        let holds = until.map_or_default(|until| format!(" (persistent until {})", query.ctime(*until)));
         Row {
             name: class.clone(),
             text: format!("( {:.4} @ {}) {class}{holds}", seen.probability, query.minute(seen.at)),
@@ -273,9 +271,10 @@ fn last_seen(query: &Query) -> io::Result<Vec<Row>> {
         let silent = hours((query.now() - contact.at) as f64);
         let average = hours(contact.interval.average);
         let deviation = hours(contact.interval.deviation());
-        let policy = contact.policy.as_ref().map_or(String::new(), |policy| {
-            format!(", policy {} since {}", policy.id, query.minute(policy.since))
-        });
+        let policy = contact
+            .policy
+            .as_ref()
+            .map_or_default(|policy| format!(", policy {} since {}", policy.id, query.minute(policy.since)));
         Row {
             name: format!("{} {address}", contact.name),
             text: format!(

@@ -340,7 +340,7 @@ impl<'c> CopyContext<'c> {
             "Image exists but src/dest type mismatch source={}, dest={}{}",
             self.source_path(item).display(),
             to.display(),
-            why.map(|why| format!(": {why}")).unwrap_or_default()
+            why.map_or_default(|why| format!(": {why}"))
         ));
         run.record(self.job, Outcome::Failed);
     }

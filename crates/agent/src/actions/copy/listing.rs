@@ -71,7 +71,7 @@ pub(super) fn list(
         if run.effects.files.is_empty() && !options.only_prerequisites {
             let top = EarlyTop::open(&to);
             read_ahead = ReadAhead {
-                metadata: top.as_ref().map(|top| top.prefetch(entries)).unwrap_or_default(),
+                metadata: top.as_ref().map_or_default(|top| top.prefetch(entries)),
                 top,
                 repairs: run.effects.activity.repairs,
             };

@@ -49,7 +49,7 @@ pub fn label(run: &mut Run<'_>, offer: &Offer, database: &str) -> io::Result<Lab
     let mut label = Label::default();
     with_source(run, offer, |_, source| {
         let entries = source.manifest(offer.top(), &Label::select(database))?;
-        label = entries.first().map(Label::of).unwrap_or_default();
+        label = entries.first().map_or_default(Label::of);
         Ok(())
     })?;
     Ok(label)

@@ -100,9 +100,7 @@ fn edit_named(run: &mut Run<'_>, file: &BString, jobs: &[Job]) -> Option<Outcome
 
     if !is_absolute_or_home(file.as_bstr()) {
         let pos = jobs.first().map(|job| &job.rule.pos);
-        let place = pos
-            .map(|pos| format!("{}:{}: ", pos.file, pos.line))
-            .unwrap_or_default();
+        let place = pos.map_or_default(|pos| format!("{}:{}: ", pos.file, pos.line));
         run.effects
             .report
             .error(format_args!("{place}{file} is not an absolute path; skipped"));

@@ -27,12 +27,7 @@ pub(crate) fn call(run: &mut Run<'_>, rule: &MethodRule) -> Result<Option<Reply>
         run.effects.report.inform(format_args!("Calling method {shown}"));
     }
 
-    let chain = run
-        .effects
-        .called
-        .as_ref()
-        .map(|called| called.chain())
-        .unwrap_or_default();
+    let chain = run.effects.called.as_ref().map_or_default(|called| called.chain());
     let call = Call {
         name: rule.name.clone(),
         file: file_of(&run.query, rule),

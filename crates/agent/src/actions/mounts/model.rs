@@ -134,7 +134,7 @@ fn misc_options(query: &Query<'_>, job: &Job) -> (BString, bool) {
 fn combine(base: Option<BString>, more: Option<impl AsRef<[u8]>>) -> BString {
     let mut all: Vec<BString> = Vec::new();
     let base = base.unwrap_or_default();
-    let more = more.as_ref().map(AsRef::as_ref).unwrap_or_default();
+    let more = more.as_ref().map_or_default(AsRef::as_ref);
     for option in base.split_str(",").chain(more.split_str(",")) {
         let opposite: &[u8] = match option {
             b"ro" => b"rw",

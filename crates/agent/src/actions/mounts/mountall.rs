@@ -141,9 +141,7 @@ fn mount_by_command(run: &mut Run<'_>, line: &BString, missing: &[FstabEntry]) {
 
 /// Mounts one file system. A server that did not answer before is skipped.
 pub fn mount_one(run: &mut Run<'_>, entry: &FstabEntry, dead: &mut HashSet<BString>) -> Outcome {
-    let server: BString = model::split(&entry.source)
-        .map(|(host, _)| host.into())
-        .unwrap_or_default();
+    let server: BString = model::split(&entry.source).map_or_default(|(host, _)| host.into());
     if dead.contains(&server) {
         run.effects.report.error(format_args!(
             "{} was not mounted: {server} did not respond earlier",

@@ -256,7 +256,7 @@ impl PackageRule {
 
         Err(PackageError::Unmet {
             state: format!("still {state}"),
-            requirement: target.map_or_else(String::new, |target| format!("; the rule requires version {target}")),
+            requirement: target.map_or_default(|target| format!("; the rule requires version {target}")),
         })
     }
 }

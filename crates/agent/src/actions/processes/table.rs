@@ -15,8 +15,7 @@ impl Table {
         let mut lines = output.iter();
         let header: Vec<BString> = lines
             .next()
-            .map(|line| line.fields().map(BString::from).collect())
-            .unwrap_or_default();
+            .map_or_default(|line| line.fields().map(BString::from).collect());
         let column = header.iter().position(|name| name == "PID");
         let number = |line: &BString| -> Option<i32> {
             let mut fields = line.fields();

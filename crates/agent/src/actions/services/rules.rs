@@ -214,7 +214,7 @@ fn changers<'q>(query: &'q Query<'_>, spec: &Spec) -> Vec<&'q Rule> {
     let is_related = |path: &Path| scope.contains(path) || spec.watch.iter().any(|top| top.starts_with(path));
     let may_change = |rule: &&Rule| {
         let written = rule.changed_path();
-        let paths = written.map(|text| query.iterate(text)).unwrap_or_default();
+        let paths = written.map_or_default(|text| query.iterate(text));
         paths.iter().any(|path| is_related(path.as_path()))
     };
     query.all_rules().iter().map(Rc::as_ref).filter(may_change).collect()

@@ -240,7 +240,7 @@ impl User<'_, '_> {
         let unlocks = state == Some(State::Present) && account.is_local() && account.login()?.has_locked_expiry();
         if unlocks {
             let before = BeforeLock::read(self.run, &account)?;
-            let date = before.expiry.map(|days| days.to_string()).unwrap_or_default();
+            let date = before.expiry.map_or_default(|days| days.to_string());
             edit.options.extend(["--expiredate".into(), date.into()]);
             // `lock` sets `LOCKED_DAY`. If the account has expired on day 0 instead, a lock of its password is somebody else's, and stays.
             if !account.login()?.has_password() {

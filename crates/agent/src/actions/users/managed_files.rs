@@ -108,7 +108,7 @@ pub fn managed_files(run: &Run<'_>, journal: &Journal) -> Scope {
 
 fn revocations(run: &Run<'_>) -> BTreeSet<PathBuf> {
     let store = run.effects.state.store();
-    &store.map(|store| recorded(store, REVOCATIONS)).unwrap_or_default() | &run.effects.accounts.revocations
+    &store.map_or_default(|store| recorded(store, REVOCATIONS)) | &run.effects.accounts.revocations
 }
 
 /// Has the revert of these changes restore the files of ssh keys without the keys that are revoked.
@@ -145,8 +145,7 @@ pub fn recorded_key_files(run: &Run<'_>) -> BTreeSet<PathBuf> {
     run.effects
         .state
         .store()
-        .map(|store| recorded(store, KEY_FILES))
-        .unwrap_or_default()
+        .map_or_default(|store| recorded(store, KEY_FILES))
 }
 
 /// The mode, owner and digest of a file.

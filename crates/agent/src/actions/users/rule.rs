@@ -214,7 +214,7 @@ impl Attributes {
         account: Option<&Account>,
         edit: &mut Edit,
     ) -> Result<(), UserError> {
-        let current = account.map_or_else(BTreeSet::new, |_| database.groups_of(name));
+        let current = account.map_or_default(|_| database.groups_of(name));
         let mut wanted = BTreeSet::new();
         let mut missing = BTreeSet::new();
         for group in &self.groups {

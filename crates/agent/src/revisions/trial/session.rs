@@ -245,7 +245,7 @@ impl Trial {
     /// See [`super::stack::FollowUp::secrets`].
     pub fn withdrawn_secrets(&self) -> BTreeSet<String> {
         let follow_up = self.open.as_ref().and_then(|open| open.follow_up.as_ref());
-        follow_up.map(|follow_up| follow_up.secrets.clone()).unwrap_or_default()
+        follow_up.map_or_default(|follow_up| follow_up.secrets.clone())
     }
 
     /// Whether the main phase has changed a file.
@@ -261,9 +261,7 @@ impl Trial {
             return BTreeMap::new();
         }
         let follow_up = self.open.as_mut().and_then(|open| open.follow_up.as_mut());
-        follow_up
-            .map(|follow_up| std::mem::take(&mut follow_up.reloads))
-            .unwrap_or_default()
+        follow_up.map_or_default(|follow_up| std::mem::take(&mut follow_up.reloads))
     }
 
     /// The update phase has compared a file with its source.

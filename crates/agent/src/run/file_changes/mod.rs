@@ -222,8 +222,7 @@ impl Effects<'_> {
         let reason = entries
             .iter()
             .find_map(PendingChange::error)
-            .map(|error| format!(": {error}"))
-            .unwrap_or_default();
+            .map_or_default(|error| format!(": {error}"));
         let text = format_args!("The change of {shown} was not recorded{reason}");
         if count <= MAX_LISTED {
             self.report.say(Level::Silent, text);

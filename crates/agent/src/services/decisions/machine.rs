@@ -266,7 +266,7 @@ pub fn step(state: State, event: Event) -> Next {
         (_, Event::Withdrawn(load)) => (State::Withdrawing(load), vec![Action::Activate(load, Files::Previous)]),
         (State::Withdrawing(load), Event::Activated(result)) => {
             let actions = |failure| vec![Action::Report(Report::FailureWithPreviousFiles(failure)), owe(load)];
-            (State::Idle, result.failure.map(actions).unwrap_or_default())
+            (State::Idle, result.failure.map_or_default(actions))
         }
         // Nothing is written, so the journal stays for the next turn.
         (state, _) => (state, vec![Action::Report(Report::UnexpectedEvent)]),

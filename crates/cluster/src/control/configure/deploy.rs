@@ -434,8 +434,7 @@ fn start(
         .find(has_needs)
         .or(nodes.iter().find(is_up))
         .or(nodes.first())
-        .map(ToString::to_string)
-        .unwrap_or_default();
+        .map_or_default(ToString::to_string);
     say(&format!("Starting package {} on node {node}.", package.name));
     running.run(package, &node)?;
     if let Some(restarts) = package.services.iter().filter_map(|service| service.restarts).max() {

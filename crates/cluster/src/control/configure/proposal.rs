@@ -386,8 +386,7 @@ impl Proposal {
             .packages
             .iter()
             .find(|config| *config.name == package)
-            .map(PackageConfig::log_file)
-            .unwrap_or_default();
+            .map_or_default(PackageConfig::log_file);
         Err(ProposalError::Online { package, log, error })
     }
 }

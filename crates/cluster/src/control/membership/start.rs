@@ -286,7 +286,7 @@ fn form(
 
         if patience.begun.elapsed() >= patience.limit {
             let seconds = patience.limit.as_secs();
-            let present = running.map_or_else(Vec::new, |(_, state)| present_nodes(state));
+            let present = running.map_or_default(|(_, state)| present_nodes(state));
             return Err(ControlError::NotFormed { seconds, why, present });
         }
         if !late.is_empty() && started.elapsed() >= RESTART {

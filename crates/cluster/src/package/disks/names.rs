@@ -226,7 +226,7 @@ impl<'a> Reader<'a> {
         }
 
         // The value is a list, as in `VG=(a b)` and `VG+=(c)`, or a single word.
-        let values = match value.strip_prefix('(').and_then(|list| list.strip_suffix(')')) {
+        let values = match value.strip_circumfix('(', ')') {
             Some(list) => {
                 let length = self.variables.keys().filter(|(known, _)| known == name).count();
                 let first_index = if target.ends_with('+') { length } else { 0 };

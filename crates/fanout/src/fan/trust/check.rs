@@ -215,8 +215,7 @@ impl Trust<'_> {
         let said = diagnosis
             .trouble
             .as_ref()
-            .map(|trouble| trouble.said.clone())
-            .unwrap_or_default();
+            .map_or_default(|trouble| trouble.said.clone());
         let presented = diagnosis.host_key.as_deref().unwrap_or("no key");
         let address = address(&diagnosis, effective);
         let why = match cause {

@@ -253,11 +253,11 @@ impl ArchiveCache {
     pub fn owner(&mut self, uid: u32, gid: u32) -> (String, String) {
         let user = self.users.entry(uid).or_insert_with(|| {
             let user = nix::unistd::User::from_uid(uid.into()).ok().flatten();
-            user.map(|user| user.name).unwrap_or_default()
+            user.map_or_default(|user| user.name)
         });
         let group = self.groups.entry(gid).or_insert_with(|| {
             let group = nix::unistd::Group::from_gid(gid.into()).ok().flatten();
-            group.map(|group| group.name).unwrap_or_default()
+            group.map_or_default(|group| group.name)
         });
         (user.clone(), group.clone())
     }

@@ -37,7 +37,7 @@ impl Audit {
     /// The fields of the message, named as in sudoers(5).
     pub(super) fn fields(&self, words: &[OsString], user: Option<&OsStr>, dir: Option<&OsStr>) -> Option<String> {
         let command = self.command(words)?;
-        let dir = dir.map(|dir| format!("PWD={} ; ", dir.display())).unwrap_or_default();
+        let dir = dir.map_or_default(|dir| format!("PWD={} ; ", dir.display()));
         let user = user.unwrap_or(OsStr::new("root")).display();
         let origin = format!("{}@{}", caller(), kernel_host_name());
         Some(clean(&format!(

@@ -197,7 +197,7 @@ fn socket_name(login: &Login<'_>, is_exclusive: bool) -> String {
     let host = login.host;
     add(login.program.as_os_str().as_bytes());
     add(host.name.as_bytes());
-    add(host.port.map(|port| port.to_string()).unwrap_or_default().as_bytes());
+    add(host.port.map_or_default(|port| port.to_string()).as_bytes());
     add(host.user.as_deref().or(login.user).unwrap_or_default().as_bytes());
     add(std::env::var_os("SSH_AUTH_SOCK").unwrap_or_default().as_bytes());
     for option in login.options {

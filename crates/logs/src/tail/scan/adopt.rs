@@ -245,7 +245,7 @@ impl Scan<'_> {
         };
 
         // Every view has the first bytes of the file, so an empty one at offset 0 is enough.
-        let start = content.view(0, 0).map(|view| view.start).unwrap_or_default();
+        let start = content.view(0, 0).map_or_default(|view| view.start);
         let mut found = (start.is_empty() && !content.is_packed()).then_some(false);
         // The ends are compared too. For a compressed file that is costly, and is done only if its start says nothing: after copytruncate,
         // each file of a program that does not append begins with zero bytes.

@@ -17,9 +17,7 @@ impl Facts {
         let since_boot = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(0, |time| time.tv_sec().unsigned_abs());
         // A container is younger than its kernel.
         let uptime = since_boot.saturating_sub(Stat::of(1).map_or(0, |init| init.start / TICKS_PER_SECOND));
-        let kernel = nix::sys::utsname::uname()
-            .map(|names| names.release().to_string_lossy().into_owned())
-            .unwrap_or_default();
+        let kernel = nix::sys::utsname::uname().map_or_default(|names| names.release().to_string_lossy().into_owned());
         let reasons = reboot::reasons(paths, clock::seconds().saturating_sub_unsigned(uptime), &kernel);
         let mut facts = Facts {
             system: system(paths).unwrap_or_default(),

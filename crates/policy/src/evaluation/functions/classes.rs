@@ -149,7 +149,7 @@ pub(super) fn prep_module(call: &Call, env: &mut Env) -> Result<bool, String> {
     }
 
     let name = env.expand(&call.args[0]);
-    let args = call.args.get(1).map(|args| env.expand(args)).unwrap_or_default();
+    let args = call.args.get(1).map_or_default(|args| env.expand(args));
     let classes = BString::from(bstr::join(":", env.context.classes()));
     if let Some(dir) = env.context.get("ModuleDirectory") {
         let dir = env.context.expand(dir.as_ref());

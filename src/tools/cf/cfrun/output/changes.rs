@@ -226,7 +226,7 @@ impl Reader {
 
     /// Takes a line that is not an event: a part of a diff, or a message.
     fn line(&mut self, line: &BString) {
-        let path = line.strip_prefix(b"+++ ").and_then(|rest| rest.strip_suffix(b" (new)"));
+        let path = line.strip_circumfix(b"+++ ", b" (new)");
         // The list to which the previous line was added.
         let earlier_lines = match self.diffs.last_mut() {
             Some((_, lines)) if self.is_in_diff => lines,

@@ -117,9 +117,7 @@ fn last_changes(hosts: &[HostView], by_revision: bool, now: i64) -> Vec<String> 
         lines.push("last changes:".into());
     }
     for ((notes, revision), (at, hosts)) in changes.iter().take(MAX_CHANGES) {
-        let revision = revision
-            .map(|number| format!(" (revision {number})"))
-            .unwrap_or_default();
+        let revision = revision.map_or_default(|number| format!(" (revision {number})"));
         let earliest = hosts
             .iter()
             .filter_map(|host| host.last_change.as_ref())

@@ -121,9 +121,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
     Ok(Overview {
         master: host.full,
         now: now.as_second(),
-        logs: collector
-            .map(|collector| collector.collection(&hosts, &halts.unwrap_or_default()))
-            .unwrap_or_default(),
+        logs: collector.map_or_default(|collector| collector.collection(&hosts, &halts.unwrap_or_default())),
         cluster,
         hosts,
         pushes: pushes.into_iter().rev().take(MAX_PUSHES).collect(),
@@ -135,9 +133,7 @@ pub(super) fn overview(master: &Master) -> Result<Overview, Fail> {
 /// Corrects the state of hosts whose reports cannot show what is wrong: a master without its cfservd, and hosts that wait for a push.
 fn correct_states(master: &Master, targets: Option<&Targets>, hosts: &mut [HostView]) {
     let is_down = is_server_down(master);
-    let departures = targets
-        .map(|targets| targets.unfinished_departures(master))
-        .unwrap_or_default();
+    let departures = targets.map_or_default(|targets| targets.unfinished_departures(master));
     for host in hosts {
         if host.role == HostRole::Master && is_down {
             host.state = HostState::Failing;

@@ -46,7 +46,7 @@ fn past_turns(reports_dir: &Path, is_chosen: impl Fn(&Path) -> bool) -> impl Ite
     let mut reports = history::list(reports_dir, super::super::TOOL.name).unwrap_or_default();
     reports.retain(|report| history::has_reboots(report) && is_chosen(report));
     reports.into_iter().rev().flat_map(|report| {
-        let records = history::read(&report).map(|run| run.hosts).unwrap_or_default();
+        let records = history::read(&report).map_or_default(|run| run.hosts);
         records
             .into_iter()
             .filter_map(move |record| PastTurn::from_record(record, &report))

@@ -35,7 +35,7 @@ pub enum ProposalError {
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Disks(Vec<DiskConflict>),
     /// What a node says about a place in a file.
-    #[error("{}{error}", pos.as_ref().map(|pos| format!("{pos}: ")).unwrap_or_default())]
+    #[error("{}{error}", pos.as_ref().map_or_default(|pos| format!("{pos}: ")))]
     Node {
         /// The place, where the file names it.
         pos: Option<Pos>,

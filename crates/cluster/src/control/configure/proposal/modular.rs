@@ -86,7 +86,7 @@ pub(super) fn check_readiness(
 
     let mut lacking = Vec::new();
     for package in &after.packages {
-        let owners = state.map(|state| running_on(state, &package.name)).unwrap_or_default();
+        let owners = state.map_or_default(|state| running_on(state, &package.name));
         lacking.extend(
             package_problems(&after.cluster, package, &owners, &checks)
                 .into_iter()

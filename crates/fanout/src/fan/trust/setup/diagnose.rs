@@ -47,8 +47,7 @@ impl Setup<'_> {
             let said = diagnosis
                 .trouble
                 .as_ref()
-                .map(|trouble| trouble.said.clone())
-                .unwrap_or_default();
+                .map_or_default(|trouble| trouble.said.clone());
             let refuses_key = takes_password(diagnosis) || said.contains("denied");
             if diagnosis.works() || !refuses_key {
                 continue;

@@ -44,7 +44,7 @@ impl PinnedKeys {
     /// The other names under which a key of the host `known` is pinned, for the same port: `web1.example.com` for `web1`, or the reverse.
     fn other_names(&self, known: &str) -> Vec<&String> {
         let (host, port) = host_and_port(known);
-        let keys = self.by_name.get(known).map(Vec::as_slice).unwrap_or_default();
+        let keys = self.by_name.get(known).map_or_default(Vec::as_slice);
         self.by_label
             .get(&first_label(host))
             .into_iter()
@@ -173,7 +173,7 @@ impl Setup<'_> {
             files
                 .iter()
                 .map(|file| fs::read(file).unwrap_or_default())
-                .map(|text| String::from_utf8_lossy(&text).into_owned()),
+                .map(String::from_utf8_lossy_owned),
         )
     }
 
