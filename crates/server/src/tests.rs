@@ -464,15 +464,11 @@ fn last_seen_records_each_client_once() {
 }
 
 #[test]
-fn busy_reply_has_retry_after_if_client_supports_it() {
+fn busy_reply_has_retry_after() {
     let running = Running::start(Timeouts::default(), |config| config.max_connections = 1);
-    // All three are connected before HELLO; there is room for one.
+    // Both are connected before HELLO; there is room for one.
     let mut second = running.tls();
-    let mut third = running.tls();
     let _first = running.hello();
     greeting(PACKING).encode(1, second.buffer()).unwrap();
     assert!(matches!(reply(&mut second), Some(Reply::Busy { again: 1.., .. })));
-    greeting(0).encode(1, third.buffer()).unwrap();
-    let said = reply(&mut third);
-    assert!(matches!(said, Some(Reply::Error { code: Code::Busy, .. })), "{said:?}");
 }

@@ -180,7 +180,10 @@ fn main(args: &[OsString]) -> Result<Exit, Fail> {
     }
     if !options.is_query() {
         audit::log_call(TOOL.name, args);
-        if let Ok(master) = dsau_master::Master::find(&paths) {
+        // An upgrade may be started from the unpacked release on a master that lacks it, and says so itself.
+        if !options.upgrade
+            && let Ok(master) = dsau_master::Master::find(&paths)
+        {
             crate::tools::cf::role::open_gate(&master)?;
         }
     }

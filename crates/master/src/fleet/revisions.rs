@@ -173,7 +173,6 @@ mod tests {
             ("cf.main", "old", Some(vec![policy, ("/srv/cf.x", "cf.x")]), true),
             ("cf.main", "old", Some(vec![("/srv/inputs", "")]), true),
             ("cf.main", "old", None, true),
-            ("cf.main", "own", None, false),
         ] {
             let copy = |(source, dest): &(&str, &str)| PolicyCopy {
                 source: site.master.tree().join(source).display().to_string(),

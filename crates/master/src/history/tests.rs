@@ -192,6 +192,7 @@ fn histories_of_members_are_merged() {
     site.write("motd", "single");
     member(&[(20, false), (40, false)]);
     site.master.push_log().unwrap().import(&state).unwrap();
+    fs::remove_dir_all(state.join("pushes")).unwrap();
     member(&[(10, true), (30, false)]);
     site.write("motd", "good");
     site.master.migrate().unwrap();

@@ -52,7 +52,7 @@ pub(super) fn batch_size(sizes: &BatchSizes, index: usize, hosts: usize, done: u
 /// Whether a run shows a change. A report that is incomplete tells only whether the revision had any effect.
 fn shows(result: &CallResult, evidence: &Evidence, has_effect: bool) -> bool {
     let report = result.report.as_ref();
-    let Some(report) = report.filter(|report| report.left_out == 0) else {
+    let Some(report) = report.filter(|report| report.generations.is_some() && report.left_out == 0) else {
         return has_effect;
     };
     let is_of = |note: &PromiseNote| match evidence {

@@ -107,13 +107,13 @@ pub(crate) struct Rollout<'a> {
 /// Why a rollout could not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum RolloutError {
-    #[error("no client can be called, so the revision cannot be tested")]
+    #[error("no client is responding, so the revision cannot be tested")]
     NoHost,
     #[error("it would drain {0}, and the other hosts of that service are drained, unhealthy or do not answer")]
     LastInService(String),
     #[error("{0} is the last host of a service, and cannot say whether it would be drained: {1}")]
     UnknownDrain(String, String),
-    #[error("{0} cannot be called, and the order of the hosts must be kept")]
+    #[error("{0} does not answer, and the order of the hosts must be kept")]
     SilentInOrder(String),
     #[error("{0} is paused, and the order of the hosts must be kept")]
     PausedAtStart(String),

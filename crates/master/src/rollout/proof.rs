@@ -35,7 +35,11 @@ impl Good {
     fn of(host: usize, result: &CallResult, canaries: &mut Canaries<'_>) -> Good {
         let report = result.report.as_ref();
         let generations = report.and_then(|report| report.generations.as_ref());
-        let has_changed = generations.is_some_and(|generations| generations.has_effect);
+        // Without a report of its generations, as from a `cfrunCommand` that is no agent, any change counts as an effect.
+        let has_changed = match generations {
+            Some(generations) => generations.has_effect,
+            None => report.is_none_or(RunReport::has_changed),
+        };
         // A standby, a cluster node that does not run the package, has only stored the files. That is no effect.
         let is_standby = report.is_some_and(|report| report.awaits_owner.is_some());
         let has_effect = has_changed && !is_standby;

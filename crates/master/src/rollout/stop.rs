@@ -28,7 +28,10 @@ pub struct Stopped {
 
 /// Whether a host has run the revision `previous`, or has at least reverted the generation `tried`.
 fn is_back(result: &CallResult, previous: &Revision, tried: u64) -> bool {
-    let Some(report) = &result.report else { return false };
+    // A `cfrunCommand` that is no agent sends no report, so a call without a failure has to be enough.
+    let Some(report) = &result.report else {
+        return result.failure.is_none();
+    };
     let has_reverted = report
         .generations
         .iter()

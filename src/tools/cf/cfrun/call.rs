@@ -413,7 +413,7 @@ fn rollout_failed(error: RolloutError) -> Fail {
             .hint("'cfagent --health' shows the state of a host; bring another one back, and repeat the command")
             .hint("to accept the outage, add --allow-stopped"),
         RolloutError::SilentInOrder(_) => {
-            fail.hint("no host was changed; repeat the command when it can, or leave it out")
+            fail.hint("no host was changed; repeat the command when it answers, or leave it out")
         }
         RolloutError::PausedAtStart(_) => {
             fail.hint("no host was changed; repeat the command after 'cfagent --resume' there, or leave it out")

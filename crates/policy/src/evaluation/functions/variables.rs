@@ -130,13 +130,10 @@ fn read(env: &mut Env, path: &BString, limit: &BString, function: &str) -> Resul
     match env.world.read_file(path.as_ref(), limit) {
         Ok(mut text) => {
             text.truncate(limit);
-            match dsau_base::text::read(&text) {
-                Ok(text) => Ok(Some(text.into_owned().into())),
-                Err(why) => {
-                    env.warn(format!("{function}({path}), line {}: {why}", why.line()));
-                    Ok(None)
-                }
-            }
+            // An empty value in its place would be written over good data.
+            let text = dsau_base::text::read(&text)
+                .map_err(|why| format!("{function}({path}), line {}: {why}", why.line()))?;
+            Ok(Some(text.into_owned().into()))
         }
         Err(error) => {
             let why = format!("Could not open {function}({path}): fopen: {error}");
