@@ -262,7 +262,7 @@ mod tests {
         let (_root, paths) = node_with(&[("n2", 1, VERSION), ("n3", 1, VERSION)]);
         assert_eq!(other_releases(&paths).unwrap(), [""; 0]);
         assert_eq!(after_round(&paths, attributes::HALTED_NODES, &[]), "");
-        assert_eq!(other_releases(&Paths::under(&paths.at("/none"))).unwrap(), [""; 0]);
+        assert_eq!(other_releases(&Paths::under(paths.at("/none"))).unwrap(), [""; 0]);
     }
 
     #[test]
