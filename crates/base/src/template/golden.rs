@@ -59,8 +59,8 @@ struct Place {
 impl GoldenTemplate {
     /// `file` is its name in messages.
     pub fn compile(file: &str, template: &[u8]) -> Result<Self, TemplateError> {
-        let (format, decoded) = TextFormat::decode(template).map_err(|error| text_error(file, &error))?;
-        let text = text_of(file, if format.is_utf16() { &decoded } else { template })?;
+        let (format, text) = TextFormat::read_template(template).map_err(|error| text_error(file, &error))?;
+        let text = text_of(file, &text)?;
         on_large_stack(file, || Self::of_text(file, text, format))
     }
 
@@ -143,12 +143,9 @@ impl GoldenTemplate {
         } else {
             on_large_stack(&self.file, render)?
         };
-        if !self.format.is_utf16() {
-            return Ok(out);
-        }
-        // `write` gives all lines the line ends of the template, so a CRLF from a value must first become `\n`.
-        let out = bstr::ByteSlice::replace(out.as_slice(), "\r\n", "\n");
-        self.format.write(&out).map_err(|error| text_error(&self.file, &error))
+        self.format
+            .write_rendered(&out)
+            .map_err(|error| text_error(&self.file, &error))
     }
 }
 

@@ -125,16 +125,13 @@ fn list(file: &str, missing: &[Missing]) -> String {
 /// Renders a template. `file` is its name in messages. Handlebars reports only the first missing value. A UTF-16 template gives
 /// UTF-16; others are copied byte for byte.
 pub fn render(language: Language, file: &str, template: &[u8], values: &Values) -> Result<Vec<u8>, TemplateError> {
-    let render = |template: &[u8]| match language {
-        Language::Tokens => render_tokens(file, template, values),
-        Language::Handlebars => handlebars::render(file, template, values),
-    };
     let bad = |error: TextError| golden::text_error(file, &error);
-    match TextFormat::decode(template).map_err(bad)? {
-        // `write` gives all lines the line ends of the template, so a CRLF from a value must first become `\n`.
-        (format, text) if format.is_utf16() => format.write(&render(&text)?.replace("\r\n", "\n")).map_err(bad),
-        _ => render(template),
-    }
+    let (format, text) = TextFormat::read_template(template).map_err(bad)?;
+    let output = match language {
+        Language::Tokens => render_tokens(file, &text, values)?,
+        Language::Handlebars => handlebars::render(file, &text, values)?,
+    };
+    format.write_rendered(&output).map_err(bad)
 }
 
 /// The tokens of a template in order, without duplicates.
@@ -396,6 +393,18 @@ mod tests {
             go("{{#*inline \"p\"}}\n {{gone}}{{/inline}}{{> p}}").unwrap_err(),
             "t:2:2: no value for {{gone}}"
         );
+    }
+
+    #[test]
+    fn mark_is_no_part_of_the_first_line() {
+        let template = "\u{feff}{{! comment }}\r\nline\n".as_bytes();
+        let expected = "\u{feff}line\n".as_bytes();
+        assert_eq!(
+            render(Language::Handlebars, "t", template, &Values::default()).unwrap(),
+            expected
+        );
+        let golden = GoldenTemplate::compile("t", template).unwrap();
+        assert_eq!(golden.render(&Data::default()).unwrap(), expected);
     }
 
     #[test]

@@ -69,7 +69,30 @@ impl TextFormat {
         Ok((format, text))
     }
 
-    /// As [`TextFormat::read`], for text whose lines mean nothing to us, such as a template. It may have any line ends.
+    /// The format of a template, and its text without the mark. Only UTF-16 is converted; other text keeps its bytes and line ends.
+    pub fn read_template(bytes: &[u8]) -> Result<(Self, Cow<'_, [u8]>), TextError> {
+        let (format, text) = Self::decode(bytes)?;
+        if format.is_utf16() {
+            return Ok((format, text));
+        }
+        Ok((format, bytes[format.utf8_mark().len()..].into()))
+    }
+
+    /// The content of a file with the output of a template: the reverse of [`TextFormat::read_template`].
+    pub fn write_rendered(self, output: &[u8]) -> Result<Vec<u8>, TextError> {
+        if self.is_utf16() {
+            // `write` gives all lines the line ends of the template, so a CRLF from a value must first become `\n`.
+            return self.write(&output.replace("\r\n", "\n"));
+        }
+        Ok([self.utf8_mark(), output].concat())
+    }
+
+    /// The byte-order mark in UTF-8; empty for a file without one.
+    fn utf8_mark(self) -> &'static [u8] {
+        self.mark.map_or_default(|_| "\u{feff}").as_bytes()
+    }
+
+    /// As [`TextFormat::read`], for text whose lines mean nothing to us. It may have any line ends.
     pub fn decode(bytes: &[u8]) -> Result<(Self, Cow<'_, [u8]>), TextError> {
         let (mark, mark_len) = Encoding::for_bom(bytes).unzip();
         let mut text = Cow::Borrowed(&bytes[mark_len.unwrap_or(0)..]);
@@ -98,7 +121,7 @@ impl TextFormat {
     /// The content of a file with this text: the reverse of [`TextFormat::read`]. Fails only where the file is UTF-16 and the
     /// text is not UTF-8.
     pub fn write(self, text: &[u8]) -> Result<Vec<u8>, TextError> {
-        let mut text = [self.mark.map_or_default(|_| "\u{feff}").as_bytes(), text].concat();
+        let mut text = [self.utf8_mark(), text].concat();
         if self.ends == LineEnds::CrLf {
             text = text.replace("\n", "\r\n");
         }
