@@ -52,7 +52,7 @@ fn prepare(site: &WizardSite, clients: &[&str]) {
 [ "$1" = --dry-run ] || exit
 cat "$DSAU_ROOT/events"
 set -- $("$DSAU_ROOT/{PROGRAM}" --version)
-echo 'report {{"dry":true,"version":"'$2'"}}'
+echo 'report {{"dry":true,"version":"'$2'","failures":['"$(cat "$DSAU_ROOT/failures")"']}}'
 "#
     );
     for host in clients {
@@ -164,6 +164,27 @@ fn host_that_cannot_fetch_stops_each_attempt() {
     write(&site, "c1", "events", "");
     upgrade(&site, Exit::Done);
     assert_eq!(reported_version(&site, "c1").unwrap(), VERSION);
+}
+
+#[test]
+fn only_a_new_failure_stops_the_upgrade() {
+    use dsau::master::fleet::{Archive, PromiseNote, RunReport};
+    let site = old_site();
+    let before = RunReport {
+        version: "0.8.0".into(),
+        failures: vec![PromiseNote::new("cf.main:1", "editfiles /a", "old words")],
+        ..RunReport::default()
+    };
+    let master = Master::find(&site.paths()).unwrap();
+    Archive::of_master(&master).file_pushed("c1", before).unwrap();
+    for host in ["c1", "c2"] {
+        let failure = r#"{"rule":"cf.main:1","promise":"editfiles /a","text":"bad line ends"}"#;
+        write(&site, host, "failures", failure);
+    }
+
+    let screen = upgrade(&site, Exit::Failed);
+    assert_eq!(screen.matches("a rule now fails").count(), 1, "{screen}");
+    assert_eq!(upgraded(&site), ["c1", "c2"]);
 }
 
 #[test]

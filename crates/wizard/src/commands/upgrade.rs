@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use dsau_base::diag::Exit;
+use dsau_base::log::clean;
 use dsau_base::text::{counted, same_host};
 use dsau_base::version::VERSION;
 use dsau_fanout::ssh::Cause;
-use dsau_master::fleet::{Archive, NewestReports};
+use dsau_master::fleet::{Archive, NewestReports, PromiseNote, RunReport};
 use dsau_master::{Master, PushLock};
 use dsau_transfer::keys::KeyStore;
 
@@ -46,6 +47,8 @@ struct Selection {
 struct Upgrade<'a> {
     master: Master,
     systems: &'a Systems,
+    /// The reports from before the upgrade.
+    reports: NewestReports,
     /// The hosts that need an installation. Others may only need to be tried.
     payloads: BTreeMap<String, &'a Payload>,
     /// Of the column with the names.
@@ -68,6 +71,7 @@ impl Wizard<'_> {
         self.refuse_strangers(&mut fleet, &selection.master, &systems)?;
         let payloads = install::payloads(self.env(), &self.options.packages, None, &systems)?;
         let mut upgrade = Upgrade {
+            reports: NewestReports::read(&master).map_err(WizardError::io("cannot read the reports"))?,
             master,
             systems: &systems,
             payloads: BTreeMap::new(),
@@ -88,9 +92,13 @@ impl Wizard<'_> {
             let mut batch = fleet::named(self.remote, names);
             let has_failed = self.upgrade_batch(&upgrade, &mut batch)?;
             if has_failed {
-                let untouched = counted(rest.len(), "further host");
-                self.dialog
-                    .say(&format!("The upgrade has stopped, and left {untouched} untouched."))?;
+                self.dialog.say(&match rest.len() {
+                    0 => "The upgrade has stopped.".into(),
+                    count => format!(
+                        "The upgrade has stopped, and left {} untouched.",
+                        counted(count, "further host")
+                    ),
+                })?;
                 return Ok(Exit::Failed);
             }
             is_proven |= batch
@@ -261,7 +269,6 @@ impl Wizard<'_> {
         fleet: &mut Fleet<'_>,
         payloads: &'a [Payload],
     ) -> Result<Vec<String>, WizardError> {
-        let reports = NewestReports::read(&upgrade.master).map_err(WizardError::io("cannot read the reports"))?;
         let width = upgrade.width;
         let mut due = Vec::new();
         for member in &mut fleet.members {
@@ -275,7 +282,12 @@ impl Wizard<'_> {
                         upgrade.payloads.insert(name.clone(), payload);
                         due.push(name.clone());
                     }
-                    Ok(None) if reports.of(name).is_some_and(|report| report.version == system.version) => {
+                    Ok(None)
+                        if upgrade
+                            .reports
+                            .of(name)
+                            .is_some_and(|report| report.version == system.version) =>
+                    {
                         self.dialog
                             .line(&format!("{name:width$}  {} is current", system.version))?;
                     }
@@ -322,8 +334,10 @@ impl Wizard<'_> {
         for member in &mut batch.members {
             let name = &member.host.name;
             let old = &upgrade.systems[name].version;
-            let new = upgrade.payloads.get(name).map_or(old, |payload| &payload.version);
-            let mut text = format!("{old} -> {new}");
+            let mut text = match upgrade.payloads.get(name) {
+                Some(payload) => format!("{old} -> {}", payload.version),
+                None => format!("{old} was installed before"),
+            };
             if let Some(failure) = pushes.remove(name) {
                 let problem = format!("a push cannot reach it: {}", failure.why);
                 // A client behind a closed port still fetches on its schedule, and no version could change that.
@@ -350,6 +364,9 @@ impl Wizard<'_> {
             } else if let Some(report) = reports.remove(name) {
                 if report.pause.is_some() {
                     text.push_str(", and stays paused");
+                } else if let Some(failure) = new_failure(&report, upgrade.reports.of(name).as_ref()) {
+                    text = format!("{text}, but a rule now fails: {}", clean(&failure.to_string()));
+                    has_failed = true;
                 }
                 if let Err(error) = Archive::of_master(&upgrade.master).file_pushed(name, report) {
                     self.dialog.note(&format!("Cannot store the report of {name}: {error}"));
@@ -366,6 +383,15 @@ impl Wizard<'_> {
         hint.lines()
             .fold(fault.to_string(), |text, line| format!("{text}\n    {line}"))
     }
+}
+
+/// The first rule that fails in a report, and has not failed in the one `before`. The wording of a failure may differ between releases.
+fn new_failure<'a>(report: &'a RunReport, before: Option<&RunReport>) -> Option<&'a PromiseNote> {
+    let known = before.map_or_default(|before| before.failures.as_slice());
+    report
+        .failures
+        .iter()
+        .find(|failure| known.iter().all(|old| old.promise != failure.promise))
 }
 
 /// Whether an installation has not begun for a reason that says nothing about the new version.

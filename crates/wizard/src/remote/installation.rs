@@ -145,7 +145,7 @@ pub(crate) fn install(host: &str, payload: &Payload, mode: Mode) -> ClientStep<(
     let (word, what) = match mode {
         Mode::Install => ("install", "installing dsau"),
         Mode::Upgrade => ("upgrade", "installing dsau"),
-        Mode::Check => ("check", "checking the policy"),
+        Mode::Check => ("check", "checking the upgrade"),
     };
     let (script, args) = match payload.form {
         Form::Programs([dsau, cfservd]) => (
