@@ -415,7 +415,15 @@ impl Sources {
             has_moved: self.has_moved,
             now: self.now,
         };
-        let (state, mut why) = evidence.state();
+        let (state, mut why) = match (evidence.state(), host.role) {
+            // This program runs on the master, so only the report is outdated.
+            ((HostState::Outdated, _), HostRole::Master) => (HostState::Behind, "has not run since its upgrade".into()),
+            ((HostState::Outdated, _), HostRole::ClusterMember) => (
+                HostState::Outdated,
+                "its last run was with another release; upgrade this node, and run 'cfagent' on it".into(),
+            ),
+            (judged, _) => judged,
+        };
         // Where a site was set up by hand, a push does not reach the master, so its agent must be run by hand.
         let is_uncalled_master = host.role == HostRole::Master && evidence.attempt.is_none();
         let needs_run = state == HostState::Behind || stored.is_none();

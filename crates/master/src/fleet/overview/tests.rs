@@ -190,6 +190,19 @@ fn old_record_from_the_future_hides_nothing() {
 }
 
 #[test]
+fn upgraded_master_is_not_outdated() {
+    let mut sources = site(
+        &[("m", "1"), ("a", "2")],
+        vec![stored("m", "1", 5, 0), stored("a", "2", 5, 0)],
+    );
+    sources.expected[0].role = HostRole::Master;
+    for stored in &mut sources.reports {
+        stored.report.version = "0.8.0".into();
+    }
+    assert_eq!(states(&sources), "m behind, a outdated");
+}
+
+#[test]
 fn run_that_left_files_unapplied_is_behind() {
     let mut sources = site(
         &[("a", "1"), ("b", "2")],
