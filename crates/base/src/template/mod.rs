@@ -38,8 +38,6 @@ pub use typed::{Data, UNKNOWN_TEXT, decimal, is_true};
 pub use usage::{Access, Comparison, Operand, Step, Usage};
 pub use values::{Values, parse_json};
 
-use bstr::ByteSlice;
-
 use crate::text::{TextError, TextFormat};
 use scan::Part;
 
@@ -185,6 +183,8 @@ fn render_tokens(file: &str, template: &[u8], values: &Values) -> Result<Vec<u8>
 
 #[cfg(test)]
 mod tests {
+    use bstr::ByteSlice;
+
     use super::*;
     use proptest::prelude::*;
 
